@@ -5,17 +5,17 @@
 
 use bytes::Bytes;
 use millrace_engine::api::{Broker, EngineConfig, Mailboxes};
-use millrace_engine::rt::sim::{Sim, SimConfig};
-use millrace_engine::rt::{self, Class, Listener, TcpStream};
-use millrace_net::wire::batch::BatchBuilder;
-use millrace_net::wire::compress::Compression;
-use millrace_net::wire::create_topics::{CreatableTopic, CreateTopicsRequest};
-use millrace_net::wire::produce::{
+use millrace_net::{Listeners, NetConfig, NetShared, serve};
+use millrace_rt::sim::{Sim, SimConfig};
+use millrace_rt::{self as rt, Class, Listener, TcpStream};
+use millrace_wire::batch::BatchBuilder;
+use millrace_wire::compress::Compression;
+use millrace_wire::create_topics::{CreatableTopic, CreateTopicsRequest};
+use millrace_wire::produce::{
     PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData,
 };
-use millrace_net::wire::record::Record;
-use millrace_net::wire::{Request, Str, frame};
-use millrace_net::{Listeners, NetConfig, NetShared, serve};
+use millrace_wire::record::Record;
+use millrace_wire::{Request, Str, frame};
 use std::net::SocketAddr;
 use std::sync::Arc;
 

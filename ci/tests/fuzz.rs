@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use millrace_ci::fuzz::{FuzzTarget, TARGETS, heap, request, trial};
-use millrace_net::wire::versions::APIS;
+use millrace_wire::versions::APIS;
 use std::fs;
 use std::path::Path;
 

@@ -1,6 +1,6 @@
 //! The marker file of a data directory in which `millrace adopt` is in progress. No broker starts on a directory that has it.
 
-use crate::rt;
+use millrace_rt as rt;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::io;

@@ -1,34 +1,26 @@
-//! The engine's interface for `net` and `bin`: a [`Broker`] for each shard, and plain request and result types.
+//! The engine's interface for `net` and `bin`: a [`Broker`] for each shard, and its services.
 //!
 //! Requests for one partition take effect in the order of their calls. Kafka's request schemas and error codes belong to `net`.
 
 use crate::boxed::await_boxed;
 use crate::node::{self, ShardShutdown};
-use crate::rt;
 use crate::services::fitness::FitnessState;
 use crate::shard::Shard;
-use crate::types::PartitionId;
+use millrace_meta::Image;
+use millrace_rt as rt;
+use millrace_storage::response_memory::ResponseBytes;
+use millrace_types::PartitionId;
 use std::rc::Rc;
 use std::sync::Arc;
 
-pub use crate::capacity::Capacity;
-#[cfg(feature = "plants")]
-pub use crate::capacity::ShrunkCapacities;
-pub use crate::error::{PartitionError, RecordFault, RefusedRecords, SizeLimit};
-pub use crate::injected_bug::InjectedBug;
-pub use crate::log::producers::idempotency_key_id;
-pub use crate::meta::Image;
 pub use crate::node::metrics::ShardMetrics;
 pub use crate::node::{
     DataDirsReport, EngineHandle, Mailboxes, PEER_PORT, PeerOptions, Placement, StartError,
     check_data_dirs, locate, resolve_node_id,
 };
-pub use crate::node_id::NodeId;
 pub use crate::peers::access::{IGNORED_ACLS, NodeAccess};
 pub use crate::peers::identity::{IdentityError, NODE_NAME, PeerIdentity};
 pub use crate::replica::Traffic;
-pub use crate::requests::*;
-pub use crate::response_memory::ResponseBytes;
 pub use crate::services::access::{Access, FirstUserTime};
 pub use crate::services::elections::Elections;
 pub use crate::services::forwarding::{
@@ -49,7 +41,7 @@ pub use crate::services::partitions::{
 };
 pub use crate::services::remote::Blob;
 pub use crate::services::replication::{NodeReport, ReplicationHealth};
-pub use crate::services::shares::Shares;
+pub use crate::services::shares::{ShareFetchResult, ShareOffsets, ShareWatch, Shares};
 pub use crate::services::tiering::Tiering;
 pub use crate::services::transactions::Transactions;
 pub use crate::services::upgrades::{Blocker, UpgradeError, Upgrades};
@@ -63,49 +55,6 @@ pub use crate::shard::overhead::{Charge, OverheadKind};
 /// The mapping of partitions to shards.
 pub mod owner {
     pub use crate::shard::owner::{first_shard_for, shard_from_first, shard_of};
-}
-
-/// The metadata of the cluster: an image, and the commands that change it.
-pub mod meta {
-    pub use crate::meta::format::stored_node;
-    pub use crate::meta::planner::with_replication_factor;
-    pub use crate::meta::upgrade::MemberIncarnation;
-    pub use crate::meta::{
-        ApplyError, Broker, BrokerConfig, Command, ConfigEdit, ConfigError, ConfigOp, FeatureLevel,
-        Image, MetaError, Outcome, Overrides, PartitionChange, PartitionMeta, PeerInfo, QuorumRole,
-        RetentionDefaults, Topic, TopicConfig, access, config, internal_topics, limits, machine,
-        names, operations, reassignment, schema_ids, stop_check,
-    };
-}
-
-/// Requests to group coordinators, and coordinator lookup.
-pub mod coord {
-    pub use crate::coord::classic::{
-        DescribedGroup, DescribedMember, GroupState, JoinGroup, JoinGroupResult, JoinedMember,
-        LeavingMember, SyncGroup, SyncGroupResult,
-    };
-    pub use crate::coord::consumer::{
-        ConsumerHeartbeat, ConsumerHeartbeatResponse, ConsumerState, DescribedConsumer,
-        DescribedConsumerGroup, MemberUser, NamedAssignment,
-    };
-    pub use crate::coord::pattern::Pattern;
-    pub use crate::coord::streams;
-    pub use crate::coord::types::*;
-    pub use crate::coord::{GROUP_TOPIC, partition_of};
-}
-
-/// Requests to transaction coordinators, and the name of their topic.
-pub mod txn {
-    pub use crate::coord::txn::TXN_TOPIC;
-    pub use crate::coord::txn::types::*;
-}
-
-/// Requests to share groups.
-pub mod share {
-    pub use crate::coord::share::SHARE_TOPIC;
-    pub use crate::coord::share::records::ShareKey;
-    pub use crate::coord::share::types::*;
-    pub use crate::services::shares::{ShareFetchResult, ShareOffsets, ShareWatch};
 }
 
 /// One shard's handle to the engine's services. Cheap to clone; not `Send`.
@@ -140,7 +89,7 @@ impl Broker {
             .into_iter()
             .chain(&config.more_data_dirs)
             .chain(&config.journal_dir);
-        crate::rt::fs::isolate_disks(&Vec::from_iter(dirs.map(|dir| dir.as_path())));
+        millrace_rt::fs::isolate_disks(&Vec::from_iter(dirs.map(|dir| dir.as_path())));
         let (shard, stop) = await_boxed!(node::start, (config: EngineConfig, index: usize, boxes: Arc<Mailboxes>) -> Result<(Rc<Shard>, ShardShutdown), StartError>)?;
         Ok(Broker {
             partitions: shard.partitions(),

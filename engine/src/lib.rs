@@ -13,16 +13,3 @@ mod peers;
 mod replica;
 mod services;
 mod shard;
-
-use millrace_base::{capacity, error, id_text, injected_bug, node_id, unreadable};
-use millrace_coord as coord;
-use millrace_meta as meta;
-use millrace_storage::{
-    checkpoint, data_dirs, journal, log, log_bounds, manifest, rate_limits, requests,
-    response_memory,
-};
-
-pub use millrace_records as records;
-pub use millrace_rt as rt;
-pub use millrace_tier as tier;
-pub use millrace_types as types;

@@ -1,8 +1,8 @@
 //! Kafka's wire codes for the fields of an ACL and of an ACL filter.
 
-use millrace_engine::api::meta::access::Resource;
+use millrace_meta::access::Resource;
 
-pub use millrace_engine::api::meta::access::codes::*;
+pub use millrace_meta::access::codes::*;
 
 /// In a filter: matches any value.
 pub const ANY: i8 = 1;

@@ -13,7 +13,7 @@ use crate::sasl::Authenticator;
 use crate::sessions::fetch::FetchSession;
 use crate::sessions::share::OpenedSessions;
 use crate::unsupported_clients::{UnsupportedClient, UnsupportedClients};
-use millrace_engine::rt::{self, TlsSession};
+use millrace_rt::{self as rt, TlsSession};
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -4,11 +4,11 @@
 //! sends it.
 
 use crate::config::ListenerConfig;
-use crate::wire::{ErrorCode, Str};
-use millrace_engine::api::meta::{Broker, Image, PartitionMeta, Topic};
 use millrace_engine::api::{Redirect, owner};
-use millrace_engine::types::core_ids::{IDS_PER_NODE, node_of_core};
-use millrace_engine::types::{PartitionId, TopicId};
+use millrace_meta::{Broker, Image, PartitionMeta, Topic};
+use millrace_types::core_ids::{IDS_PER_NODE, node_of_core};
+use millrace_types::{PartitionId, TopicId};
+use millrace_wire::{ErrorCode, Str};
 use std::cell::Cell;
 use std::collections::BTreeMap;
 
@@ -444,8 +444,8 @@ fn default_rack(node: &Broker) -> Str {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use millrace_engine::api::meta::{Command, Overrides, machine};
-    use millrace_engine::types::LeaderEpoch;
+    use millrace_meta::{Command, Overrides, machine};
+    use millrace_types::LeaderEpoch;
 
     /// Nodes 1 (this one) and 2, and a topic `t` with a partition for every list of replicas.
     fn image(replicas: &[&[i32]]) -> Image {

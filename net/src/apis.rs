@@ -11,12 +11,12 @@ use crate::handlers::common::response::{HasError, NoResponse};
 use crate::handlers::{access, cluster, configs, groups, shares, streams, topics, transactions};
 use crate::send_buffer::SendBuffer;
 use crate::service::Service;
-use crate::wire::{ApiKey, Message, Reader, Request};
 use Order::{LongPoll, Pipelined, ReadOnly, Serial};
-use millrace_engine::api::meta::access::Operation;
+use millrace_meta::access::Operation;
 #[cfg(test)]
-use millrace_engine::api::meta::access::Resource;
-use millrace_engine::api::meta::internal_topics::OVERRIDE_CLIENT_ID;
+use millrace_meta::access::Resource;
+use millrace_meta::internal_topics::OVERRIDE_CLIENT_ID;
+use millrace_wire::{ApiKey, Message, Reader, Request};
 use std::cell::RefCell;
 use std::future::Future;
 use std::pin::Pin;

@@ -4,9 +4,9 @@
 
 use crate::acl_codes::resource_name;
 use crate::audit::{Entry, Field, Outcome};
-use millrace_engine::api::meta::Image;
-use millrace_engine::api::meta::access::acls::CLUSTER_NAME;
-use millrace_engine::api::meta::access::{Operation, Requester, Resource};
+use millrace_meta::Image;
+use millrace_meta::access::acls::CLUSTER_NAME;
+use millrace_meta::access::{Operation, Requester, Resource};
 use std::net::IpAddr;
 use std::sync::Arc;
 

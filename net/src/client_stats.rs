@@ -1,7 +1,7 @@
 //! What a connection's client calls itself, and how much it has requested. Moves with the connection between shards.
 
-use crate::wire::ApiKey;
-use millrace_engine::rt;
+use millrace_rt as rt;
+use millrace_wire::ApiKey;
 use serde::{Deserialize, Serialize};
 use std::cell::{Cell, OnceCell};
 use std::net::SocketAddr;

@@ -2,15 +2,15 @@
 //!
 //! Every limit has a finite value; nothing here means "unlimited".
 
-use crate::Mechanism;
 use crate::loggers::Loggers;
-use crate::oauth::TokenCheck;
 use crate::static_users::StaticUsers;
-use crate::tls::TlsIdentity;
-use millrace_engine::api::meta::config::Layers;
-use millrace_engine::api::meta::{BrokerConfig, ConfigEdit, ConfigError, Image, Overrides};
-use millrace_engine::rt;
+use millrace_meta::config::Layers;
+use millrace_meta::{BrokerConfig, ConfigEdit, ConfigError, Image, Overrides};
+use millrace_rt as rt;
 use millrace_security::kerberos::Acceptor;
+use millrace_security::mechanism::Mechanism;
+use millrace_security::oauth::TokenCheck;
+use millrace_security::tls::TlsIdentity;
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;

@@ -13,7 +13,7 @@ use crate::request_memory::PRESSURE_TICK;
 use crate::service::Service;
 use futures_lite::future::or;
 use millrace_engine::api::{Broker, Limit};
-use millrace_engine::rt::{self, Class};
+use millrace_rt::{self as rt, Class};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::future::Future;

@@ -2,14 +2,16 @@
 //!
 //! Every match is exhaustive, so a new engine error does not compile until it has a code.
 
-use crate::wire::ErrorCode;
-use millrace_engine::api::coord::GroupError;
-use millrace_engine::api::coord::streams::StreamsError;
-use millrace_engine::api::meta::{ApplyError, ConfigError, MetaError};
-use millrace_engine::api::share::ShareError;
-use millrace_engine::api::txn::TxnError;
-use millrace_engine::api::{AlterLogDirError, PartitionError, SizeLimit, UpgradeError};
-use millrace_engine::records::BatchError;
+use millrace_base::error::{PartitionError, SizeLimit};
+use millrace_coord::share::types::ShareError;
+use millrace_coord::streams::StreamsError;
+use millrace_coord::txn::types::TxnError;
+use millrace_coord::types::GroupError;
+use millrace_engine::api::UpgradeError;
+use millrace_meta::{ApplyError, ConfigError, MetaError};
+use millrace_records::BatchError;
+use millrace_storage::requests::AlterLogDirError;
+use millrace_wire::ErrorCode;
 
 /// The code of a partition-level error.
 pub(crate) fn partition(error: &PartitionError) -> ErrorCode {
@@ -324,8 +326,8 @@ pub(crate) fn result(result: Result<(), GroupError>) -> ErrorCode {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use millrace_engine::api::{RecordFault, RefusedRecords};
-    use millrace_engine::types::{LeaderEpoch, Offset, ProducerEpoch};
+    use millrace_base::error::{RecordFault, RefusedRecords};
+    use millrace_types::{LeaderEpoch, Offset, ProducerEpoch};
 
     #[test]
     fn partition_errors_map_to_kafka_codes() {

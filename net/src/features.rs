@@ -1,11 +1,11 @@
 //! The broker's features (KIP-584), with their supported and finalized levels.
 
-use crate::wire::Str;
-use crate::wire::api_versions::{FinalizedFeatureKey, SupportedFeatureKey};
 use millrace_engine::api::Broker;
-use millrace_engine::api::meta::FeatureLevel;
+use millrace_meta::FeatureLevel;
+use millrace_wire::Str;
+use millrace_wire::api_versions::{FinalizedFeatureKey, SupportedFeatureKey};
 
-pub use crate::wire::feature_names::{MILLRACE_VERSION, WITHOUT_NODE_PREFIX};
+pub use millrace_wire::feature_names::{MILLRACE_VERSION, WITHOUT_NODE_PREFIX};
 
 /// A feature. Clients check its level before they rely on it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -35,12 +35,6 @@ mod static_users;
 mod topic_ref;
 mod unsupported_clients;
 
-pub use millrace_client as client;
-pub use millrace_client::dial;
-pub use millrace_security::{config_providers, jaas, oauth, pem, scram, tls};
-pub use millrace_wire as wire;
-pub use millrace_wire::for_each_api;
-
 pub use admission::NetShared;
 pub use advertised::{CoreIds, CoreIdsError};
 pub use client_stats::ConnectionInfo;
@@ -48,7 +42,6 @@ pub use config::{ListenerConfig, NetConfig, SettingsValidator};
 pub use gateway::{Gateway, GatewayError};
 pub use listen::{Listeners, Socket, serve};
 pub use loggers::{LEVELS, LogLevels, Loggers, ROOT};
-pub use millrace_security::mechanism::Mechanism;
 /// Exported for fuzzing.
 pub use receive_buffer::{Framed, ReceiveBuffer};
 pub use schema_check::{SchemaChecker, SchemaVerdict};

@@ -8,7 +8,7 @@ use crate::connections::Connections;
 use crate::gateway::Gateway;
 use futures_lite::future::BoxedLocal;
 use millrace_engine::api::{Broker, Limit};
-use millrace_engine::rt::{self, Class};
+use millrace_rt::{self as rt, Class};
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;

@@ -1,6 +1,6 @@
 //! Rate limits for log messages.
 
-use millrace_engine::rt::Mono;
+use millrace_rt::Mono;
 use std::cell::RefCell;
 use std::collections::HashMap;
 use std::hash::Hash;

@@ -2,9 +2,9 @@
 //!
 //! Recording never allocates and never blocks on another shard.
 
-use crate::wire::ApiKey;
-use crate::wire::versions::APIS;
 use hdrhistogram::Histogram;
+use millrace_wire::ApiKey;
+use millrace_wire::versions::APIS;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;

@@ -3,9 +3,9 @@
 //! The buffer holds one block or one announced frame, whichever is larger, plus the blocks whose frames are still in use. An idle
 //! connection holds the smallest block.
 
-use crate::wire::WireError;
-use crate::wire::frame::{self, SIZE_PREFIX_BYTES};
 use bytes::{Buf, Bytes, BytesMut};
+use millrace_wire::WireError;
+use millrace_wire::frame::{self, SIZE_PREFIX_BYTES};
 
 /// Block sizes of a connection with little traffic, and of one that streams.
 const BLOCK_BYTES_MIN: usize = 4 << 10;

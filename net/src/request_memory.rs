@@ -4,12 +4,12 @@
 //! starts.
 
 use crate::reclaim::{Lease, Reclaimer};
-use crate::wire::ApiKey;
 use bytes::Bytes;
 use futures_lite::future::or;
 use millrace_engine::api::Broker;
-use millrace_engine::rt;
-use millrace_engine::types::limits::SMALL_REQUESTS_SHARE;
+use millrace_rt as rt;
+use millrace_types::limits::SMALL_REQUESTS_SHARE;
+use millrace_wire::ApiKey;
 use std::cell::Cell;
 use std::time::Duration;
 

@@ -3,17 +3,17 @@
 //! The principal is ANONYMOUS until SASL or a client certificate sets it. A SASL listener serves only ApiVersions and the SASL requests
 //! before authentication.
 
-use crate::Mechanism;
 use crate::config::ListenerConfig;
-use crate::oauth::OAuthError;
-use crate::oauth::message::{ERROR_ACK, INVALID_TOKEN};
-use crate::scram::{self, Claim, ServerExchange};
 use crate::static_users::StaticUsers;
-use crate::wire::{ApiKey, ErrorCode};
-use millrace_engine::api::meta::Image;
-use millrace_engine::api::meta::access::{ANONYMOUS, ScramHash, Secret};
-use millrace_engine::rt::{self, Mono};
+use millrace_meta::Image;
+use millrace_meta::access::{ANONYMOUS, ScramHash, Secret};
+use millrace_rt::{self as rt, Mono};
 use millrace_security::kerberos::{self, Acceptor, KerberosError, ServerStep};
+use millrace_security::mechanism::Mechanism;
+use millrace_security::oauth::OAuthError;
+use millrace_security::oauth::message::{ERROR_ACK, INVALID_TOKEN};
+use millrace_security::scram::{self, Claim, ServerExchange};
+use millrace_wire::{ApiKey, ErrorCode};
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,8 +1,8 @@
 //! The interface between the produce path and the schema registry.
 
 use millrace_engine::api::Broker;
-use millrace_engine::api::meta::Topic;
-use millrace_engine::records::schema_tags::TagUse;
+use millrace_meta::Topic;
+use millrace_records::schema_tags::TagUse;
 use std::future::Future;
 use std::pin::Pin;
 

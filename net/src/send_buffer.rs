@@ -2,10 +2,10 @@
 //!
 //! A response that fails to encode leaves the buffer unchanged.
 
-use crate::wire::frame::SIZE_PREFIX_BYTES;
-use crate::wire::{ApiKey, Message, Request, WireError, Writer};
 use bytes::BytesMut;
-use millrace_engine::api::RecordChunk;
+use millrace_storage::requests::RecordChunk;
+use millrace_wire::frame::SIZE_PREFIX_BYTES;
+use millrace_wire::{ApiKey, Message, Request, WireError, Writer};
 
 /// Shorter runs of records are copied: that is cheaper than another element of a vectored write.
 const CHUNK_BYTES_MIN: usize = 512;
@@ -162,9 +162,9 @@ impl ResponseBody<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::frame;
-    use crate::wire::metadata::{MetadataRequest, MetadataResponse};
     use bytes::Bytes;
+    use millrace_wire::frame;
+    use millrace_wire::metadata::{MetadataRequest, MetadataResponse};
 
     fn chunk(byte: u8, length: usize) -> RecordChunk {
         RecordChunk::Owned(Bytes::from(vec![byte; length]))

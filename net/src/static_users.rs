@@ -2,9 +2,9 @@
 //!
 //! They exist on this listener only, and are not stored in the metadata.
 
-use crate::jaas;
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use aws_lc_rs::digest::{Digest, SHA256, digest};
+use millrace_security::jaas;
 use std::collections::BTreeMap;
 use std::fmt;
 

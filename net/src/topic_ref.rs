@@ -2,8 +2,8 @@
 //!
 //! An [`OwnedTopicRef`] must hash like the [`TopicRef`] that it was made from.
 
-use crate::wire::Str;
-use millrace_engine::types::TopicId;
+use millrace_types::TopicId;
+use millrace_wire::Str;
 use std::sync::Arc;
 use uuid::Uuid;
 

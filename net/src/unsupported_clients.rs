@@ -3,8 +3,8 @@
 //! Such a client gets no error, so only the broker can say what is wrong. The shards share one list, because a client that reconnects
 //! lands on each of them in turn.
 
-use crate::wire::versions::ApiRow;
-use millrace_engine::rt;
+use millrace_rt as rt;
+use millrace_wire::versions::ApiRow;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 use std::net::{IpAddr, SocketAddr};

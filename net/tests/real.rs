@@ -2,14 +2,14 @@
 
 use bytes::Bytes;
 use millrace_engine::api::{Broker, EngineConfig, EngineHandle, Mailboxes};
-use millrace_engine::rt::{Listener, ShardConfig, run_shards};
-use millrace_net::wire::batch::BatchBuilder;
-use millrace_net::wire::create_topics::{CreatableTopic, CreateTopicsRequest};
-use millrace_net::wire::fetch::{FetchPartition, FetchRequest, FetchTopic};
-use millrace_net::wire::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
-use millrace_net::wire::record::Record;
-use millrace_net::wire::{Request, frame};
 use millrace_net::{NetConfig, NetShared, serve};
+use millrace_rt::{Listener, ShardConfig, run_shards};
+use millrace_wire::batch::BatchBuilder;
+use millrace_wire::create_topics::{CreatableTopic, CreateTopicsRequest};
+use millrace_wire::fetch::{FetchPartition, FetchRequest, FetchTopic};
+use millrace_wire::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
+use millrace_wire::record::Record;
+use millrace_wire::{Request, frame};
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::PathBuf;

@@ -1,19 +1,19 @@
 //! `millrace acl`: lists, adds and removes ACLs, and prints each change.
 
 use crate::table::table;
+use millrace_client::ClientError;
 use millrace_common::command::bootstrap::Bootstrap;
 use millrace_common::command::output::{Output, json_lines};
 use millrace_common::failure::Failure;
 use millrace_common::model::AclBinding;
 use millrace_common::validation::acl::{NewAcl, Spelling, check_pattern, principal};
-use millrace_engine::api::meta::access::acls::CLUSTER_NAME;
-use millrace_engine::api::meta::access::{Operation, Pattern, Resource};
+use millrace_meta::access::acls::CLUSTER_NAME;
+use millrace_meta::access::{Operation, Pattern, Resource};
 use millrace_net::acl_codes::{self, operation_code, pattern_code, permission_code, resource_code};
-use millrace_net::client::ClientError;
-use millrace_net::wire::Str;
-use millrace_net::wire::create_acls::{AclCreation, CreateAclsRequest};
-use millrace_net::wire::delete_acls::DeleteAclsRequest;
-use millrace_net::wire::describe_acls::DescribeAclsRequest;
+use millrace_wire::Str;
+use millrace_wire::create_acls::{AclCreation, CreateAclsRequest};
+use millrace_wire::delete_acls::DeleteAclsRequest;
+use millrace_wire::describe_acls::DescribeAclsRequest;
 use serde_json::json;
 use std::io::{self, Write};
 

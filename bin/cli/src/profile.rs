@@ -1,9 +1,9 @@
 //! Connection profiles. A profile replaces all connection variables, so that credentials for one cluster are not sent to another.
 
 use clap::{Arg, ArgMatches, Command};
+use millrace_client::dial::{PASSWORD_VARIABLE, read_password};
 use millrace_common::command::bootstrap::to_failure;
 use millrace_common::failure::Failure;
-use millrace_net::dial::{PASSWORD_VARIABLE, read_password};
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::ffi::OsString;

@@ -4,19 +4,17 @@
 
 use crate::table::table;
 use crate::user;
+use millrace_client::ClientError;
 use millrace_common::command::bootstrap::Bootstrap;
 use millrace_common::command::output::{Output, json_lines};
 use millrace_common::failure::Failure;
 use millrace_common::model::QuotaSummary;
-use millrace_common::units::ByteSize;
-use millrace_common::user_input::visible;
-use millrace_engine::api::meta::access::Quota;
-use millrace_net::client::ClientError;
-use millrace_net::wire::alter_client_quotas::{AlterClientQuotasRequest, AlterEntryData, OpData};
-use millrace_net::wire::describe_client_quotas::{
-    DescribeClientQuotasRequest, EntityData, EntryData,
-};
-use millrace_net::wire::{Double, Str};
+use millrace_meta::access::Quota;
+use millrace_plumbing::byte_size::ByteSize;
+use millrace_plumbing::text::visible;
+use millrace_wire::alter_client_quotas::{AlterClientQuotasRequest, AlterEntryData, OpData};
+use millrace_wire::describe_client_quotas::{DescribeClientQuotasRequest, EntityData, EntryData};
+use millrace_wire::{Double, Str};
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::io::{self, Write};

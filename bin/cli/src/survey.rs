@@ -2,14 +2,14 @@
 //!
 //! A figure that ACLs or offline nodes hide is missing from the result, and its cause is reported on standard error.
 
-use millrace_net::client::cluster::TopicMetadata;
-use millrace_net::client::groups::TopicPartition;
-use millrace_net::client::{ClientError, Cluster};
-use millrace_net::wire::describe_log_dirs::{DescribableLogDirTopic, DescribeLogDirsRequest};
-use millrace_net::wire::list_offsets::{
+use millrace_client::cluster::TopicMetadata;
+use millrace_client::groups::TopicPartition;
+use millrace_client::{ClientError, Cluster};
+use millrace_wire::describe_log_dirs::{DescribableLogDirTopic, DescribeLogDirsRequest};
+use millrace_wire::list_offsets::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic, timestamp,
 };
-use millrace_net::wire::{ErrorCode, Request, Str};
+use millrace_wire::{ErrorCode, Request, Str};
 use std::collections::{BTreeMap, BTreeSet};
 
 const PARTITIONS_PER_REQUEST: usize = 5_000;

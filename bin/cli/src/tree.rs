@@ -6,9 +6,9 @@ use crate::{
 };
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use millrace_cli_records::{consume, produce};
+use millrace_client::dial::PASSWORD_VARIABLE;
 use millrace_common::config::{Config, Settings};
 use millrace_common::failure::Failure;
-use millrace_net::dial::PASSWORD_VARIABLE;
 
 /// The broker, which the main program provides.
 pub struct Broker {

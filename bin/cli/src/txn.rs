@@ -3,10 +3,10 @@
 use crate::group::{first_of, shown};
 use crate::table::table;
 use crate::visibility;
+use millrace_client::transactions::{self, TransactionDescription, TransactionListing};
 use millrace_common::command::bootstrap::Bootstrap;
 use millrace_common::command::output::Output;
 use millrace_common::failure::{Failure, each};
-use millrace_net::client::transactions::{self, TransactionDescription, TransactionListing};
 use serde_json::json;
 use std::io::{self, Write};
 

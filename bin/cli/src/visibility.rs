@@ -1,8 +1,8 @@
 //! Explains an empty listing. Brokers silently leave out what a client is not authorized to describe.
 
+use millrace_client::{ClientError, Cluster};
 use millrace_common::failure::Failure;
-use millrace_net::client::{ClientError, Cluster};
-use millrace_net::wire::describe_cluster::DescribeClusterRequest;
+use millrace_wire::describe_cluster::DescribeClusterRequest;
 
 /// Prints a note if ACLs restrict this client. `what` names the listed items, in the plural.
 pub fn explain_empty(cluster: &mut Cluster, what: &str) -> Result<(), Failure> {

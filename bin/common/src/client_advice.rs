@@ -1,9 +1,9 @@
 //! Converts the Kafka client's errors to failures, with advice in terms of the CLI's commands and flags.
 
 use crate::failure::Failure;
-use millrace_engine::types::limits::BATCH_BYTES_MAX;
-use millrace_net::client::error::{ClientError, IoFailure};
-use millrace_net::wire::ErrorCode;
+use millrace_client::error::{ClientError, IoFailure};
+use millrace_types::limits::BATCH_BYTES_MAX;
+use millrace_wire::ErrorCode;
 
 const CLOSED: &str = "The broker closed the connection or is not responding; check its log. A change that was requested may still take effect.";
 const CLOSED_EARLY: &str = "If the listener requires SASL, add --user NAME and --password-file FILE; if it uses TLS, \
@@ -164,7 +164,7 @@ fn size_advice(topic: &str, setting: &str, limit: Option<usize>, batch_bytes: us
 #[cfg(test)]
 mod tests {
     use super::*;
-    use millrace_net::client::error::IoPhase;
+    use millrace_client::error::IoPhase;
     use millrace_plumbing::host_port::HostPort;
     use std::io::ErrorKind;
     use std::time::Duration;

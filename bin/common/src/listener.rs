@@ -2,9 +2,10 @@
 
 use crate::failure::Failure;
 use crate::host::ports::host_name;
-use crate::units::{HostPort, is_everywhere, is_loopback};
-use crate::user_input::{bare, visible};
-use millrace_engine::api::meta::Overrides;
+use crate::units::{is_everywhere, is_loopback};
+use millrace_meta::Overrides;
+use millrace_plumbing::host_port::HostPort;
+use millrace_plumbing::text::{bare, visible};
 use serde::Deserialize;
 use std::str::FromStr;
 

@@ -1,9 +1,9 @@
 //! Positions as `--from`, `--to` and `--before` take them, and their offsets.
 
 use crate::failure::Failure;
-use millrace_net::client::cluster::{PartitionMetadata, TopicMetadata};
-use millrace_net::client::offsets::{self, OffsetSpec};
-use millrace_net::client::{Cluster, IsolationLevel};
+use millrace_client::cluster::{PartitionMetadata, TopicMetadata};
+use millrace_client::offsets::{self, OffsetSpec};
+use millrace_client::{Cluster, IsolationLevel};
 use millrace_plumbing::time::wall_ms;
 use millrace_plumbing::time::{parse_duration, parse_time};
 use std::collections::BTreeMap;

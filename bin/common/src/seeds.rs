@@ -1,8 +1,9 @@
 //! Turns the flags about other nodes into the engine's options. Names are resolved later, when the node starts.
 
 use crate::failure::Failure;
-use crate::units::{HostPort, PEER_PORT, is_everywhere, peer_address};
-use millrace_engine::api::PeerOptions;
+use crate::units::{is_everywhere, peer_address};
+use millrace_engine::api::{PEER_PORT, PeerOptions};
+use millrace_plumbing::host_port::HostPort;
 use serde::Deserialize;
 
 /// Parses `--peer-advertise`. The port is 0 if it was left out.

@@ -6,8 +6,8 @@ use crate::config::Config;
 use crate::failure::Failure;
 use crate::host::ports;
 use crate::listener::Listener;
-use crate::units::HostPort;
-use millrace_engine::api::meta::Overrides;
+use millrace_meta::Overrides;
+use millrace_plumbing::host_port::HostPort;
 use std::net::TcpListener;
 
 /// An address of one of the configured listeners.

@@ -6,7 +6,7 @@
 
 use crate::failure::Failure;
 use crate::process_io::DiskIo;
-use crate::units::ByteSize;
+use millrace_plumbing::byte_size::ByteSize;
 use sd_notify::NotifyState;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;

@@ -1,16 +1,14 @@
 //! Parses peer addresses, `NAME=VALUE` and CPU lists from text and TOML. `Display` output parses back to the same value.
 
-use crate::user_input::{bare, visible};
+use millrace_plumbing::text::{bare, visible};
 use millrace_system::cpus::{CPU_MAX, parse_cpu_list};
 use serde::Deserialize;
 use std::fmt;
 use std::str::FromStr;
 
-pub use millrace_plumbing::byte_size::ByteSize;
-pub use millrace_plumbing::host_port::HostPort;
+use millrace_plumbing::host_port::HostPort;
 
-/// The port on which nodes listen for each other, unless another is named.
-pub use millrace_engine::api::PEER_PORT;
+use millrace_engine::api::PEER_PORT;
 
 /// Reads `HOST` or `HOST:PORT` of a node.
 pub fn peer_address(text: &str) -> Result<HostPort, String> {

@@ -2,15 +2,15 @@
 //!
 //! Deny ACLs stay. Everything stays where the removal could widen access, or affect other clients of the same principal.
 
-use millrace_engine::api::meta::access::ANONYMOUS;
+use millrace_meta::access::ANONYMOUS;
 use millrace_net::acl_codes::{self, permission_code};
-use millrace_net::wire::alter_client_quotas::{AlterClientQuotasRequest, AlterEntryData, OpData};
-use millrace_net::wire::config_codes::{resource, source};
-use millrace_net::wire::delete_acls::{DeleteAclsFilter, DeleteAclsRequest};
-use millrace_net::wire::describe_client_quotas::{
+use millrace_wire::alter_client_quotas::{AlterClientQuotasRequest, AlterEntryData, OpData};
+use millrace_wire::config_codes::{resource, source};
+use millrace_wire::delete_acls::{DeleteAclsFilter, DeleteAclsRequest};
+use millrace_wire::describe_client_quotas::{
     ComponentData, DescribeClientQuotasRequest, EntryData, match_type,
 };
-use millrace_net::wire::describe_configs::{
+use millrace_wire::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult,
 };
 

@@ -19,7 +19,8 @@ static DATA_DIR_AS_GIVEN: OnceLock<String> = OnceLock::new();
 /// The variables that were removed because they were empty.
 static EMPTY_VARIABLES: OnceLock<Vec<String>> = OnceLock::new();
 
-pub use millrace_plumbing::text::{bare, decode, visible};
+use millrace_plumbing::text::bare;
+use millrace_plumbing::text::visible;
 
 /// Like [`visible`], but preserves line breaks and tabs.
 pub fn visible_lines(text: &str) -> String {

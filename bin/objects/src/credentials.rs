@@ -2,7 +2,8 @@
 
 use async_trait::async_trait;
 use millrace_common::failure::Failure;
-use millrace_common::user_input::{bare, visible_path};
+use millrace_common::user_input::visible_path;
+use millrace_plumbing::text::bare;
 use object_store::CredentialProvider;
 use std::io::Read;
 use std::path::{Path, PathBuf};

@@ -5,7 +5,7 @@ use crate::credentials_role::RoleCredentials;
 use crate::gcs_metadata::MetadataServer;
 use millrace_common::config::TierConfig;
 use millrace_common::failure::Failure;
-use millrace_common::user_input::decode;
+use millrace_plumbing::text::decode;
 use object_store::gcp::{GcpCredentialProvider, GoogleCloudStorageBuilder};
 use serde_json::{Map, Value};
 use std::path::PathBuf;

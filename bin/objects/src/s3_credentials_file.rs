@@ -2,7 +2,7 @@
 //!
 //! No error repeats any of the content.
 
-use millrace_common::user_input::{bare, decode};
+use millrace_plumbing::text::{bare, decode};
 use object_store::aws::AwsCredential;
 use std::collections::BTreeMap;
 

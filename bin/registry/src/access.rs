@@ -1,9 +1,9 @@
 //! Authorizes registry requests. Kafka's ACLs know no subjects, so a subject has the permissions of the topic that it is named after.
 
 use super::{Code, Result, TOPIC, subject};
-use millrace_engine::api::Image;
-use millrace_engine::api::meta::access::acls::CLUSTER_NAME;
-use millrace_engine::api::meta::access::{Operation, Requester, Resource};
+use millrace_meta::Image;
+use millrace_meta::access::acls::CLUSTER_NAME;
+use millrace_meta::access::{Operation, Requester, Resource};
 use std::net::IpAddr;
 use std::sync::Arc;
 

@@ -7,12 +7,12 @@ use super::state::LATEST;
 use super::validation::tag_text;
 use super::{Access, Code, RegistryError, Result, State, Version, settings, subject};
 use bytes::Bytes;
-use millrace_engine::api::meta::access::Operation;
-use millrace_engine::records::schema_tags::{RecordPart, SchemaTag};
-use millrace_net::wire::record::Record;
+use millrace_meta::access::Operation;
+use millrace_records::schema_tags::{RecordPart, SchemaTag};
 use millrace_schema::Schema;
 use millrace_schema::localized::ambiguity;
 use millrace_schema::types::{CLOSURE_BYTES_MAX, FieldKind, FieldType, SchemaError};
+use millrace_wire::record::Record;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 

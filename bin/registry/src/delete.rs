@@ -7,7 +7,7 @@ use super::state::LATEST;
 use super::subject::{context_of, is_within, join};
 use super::{Code, Outcome, Result, State, Version};
 use millrace_engine::api::Blob;
-use millrace_engine::records::key_values::KeyValue;
+use millrace_records::key_values::KeyValue;
 use serde_json::json;
 use std::sync::Arc;
 

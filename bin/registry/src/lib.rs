@@ -29,4 +29,4 @@ pub use settings::{compatibility_level, follow_alias};
 pub use state::{State, Version};
 pub use store::{Host, Store, execute};
 
-pub const TOPIC: &str = millrace_engine::api::meta::internal_topics::SCHEMAS_TOPIC;
+pub const TOPIC: &str = millrace_meta::internal_topics::SCHEMAS_TOPIC;

@@ -5,7 +5,7 @@ use super::request::{Call, respond};
 use super::state::LATEST;
 use super::subject::{ANY_CONTEXT, has_prefix};
 use super::{Code, Outcome, Result, Version};
-use millrace_engine::records::schema_tags::SchemaTag;
+use millrace_records::schema_tags::SchemaTag;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! The keys and values of `_schemas`. Compaction compares keys as bytes, so their fields have Confluent's order.
 
 use md5::{Digest, Md5};
-use millrace_engine::records::key_values::KeyValue;
+use millrace_records::key_values::KeyValue;
 use millrace_schema::Format;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;

@@ -4,7 +4,7 @@ use super::records::json_text;
 use super::state::LATEST;
 use super::{Access, Code, Result, State, subject};
 use bytes::Bytes;
-use millrace_engine::records::key_values::KeyValue;
+use millrace_records::key_values::KeyValue;
 use serde::Serialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 

@@ -5,7 +5,7 @@ use super::{
     Code, Outcome, Request, Result, State, compatibility, delete, query, register, settings,
     subject,
 };
-use millrace_engine::api::meta::access::Operation::{self, AlterConfigs, Delete, Describe};
+use millrace_meta::access::Operation::{self, AlterConfigs, Delete, Describe};
 use millrace_schema::Format;
 use serde_json::json;
 

@@ -6,7 +6,7 @@ use super::request::{Call, respond, write};
 use super::state::Settings;
 use super::subject::{self, GLOBAL, context_of};
 use super::{Code, Outcome, Result, State};
-use millrace_engine::records::key_values::KeyValue;
+use millrace_records::key_values::KeyValue;
 use serde_json::{Value, json};
 
 pub const LEVEL: &str = "compatibilityLevel";

@@ -2,15 +2,15 @@
 
 use super::register::VERSIONS_MAX;
 use super::{Code, Outcome, RegistryError, Request, Result, State, TOPIC};
-use millrace_engine::api::meta::internal_topics::InternalTopic;
-use millrace_engine::api::meta::schema_ids::{self, ReservedSchemaIds};
-use millrace_engine::api::meta::{Command, FeatureLevel};
 use millrace_engine::api::{
     Blob, Broker, ConditionalAppend, ForwardError, Limit, ReadRecords, RecordPage,
 };
-use millrace_engine::records::key_values::{self, KeyValue};
-use millrace_engine::rt;
-use millrace_engine::types::{LeaderEpoch, Offset, PartitionId, TopicId};
+use millrace_meta::internal_topics::InternalTopic;
+use millrace_meta::schema_ids::{self, ReservedSchemaIds};
+use millrace_meta::{Command, FeatureLevel};
+use millrace_records::key_values::{self, KeyValue};
+use millrace_rt as rt;
+use millrace_types::{LeaderEpoch, Offset, PartitionId, TopicId};
 use std::fmt::Display;
 use std::future::Future;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};

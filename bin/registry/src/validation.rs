@@ -2,12 +2,12 @@
 
 use super::{State, Store, Version, subject};
 use millrace_engine::api::Broker;
-use millrace_engine::api::meta::Topic;
-use millrace_engine::api::meta::config::SubjectNameStrategy;
-use millrace_engine::records::schema_tags::{RecordPart, SchemaTag, TagUse};
-use millrace_engine::rt::{self, Class, Mono};
-use millrace_engine::types::TopicId;
+use millrace_meta::Topic;
+use millrace_meta::config::SubjectNameStrategy;
 use millrace_net::{SchemaChecker, SchemaVerdict};
+use millrace_records::schema_tags::{RecordPart, SchemaTag, TagUse};
+use millrace_rt::{self as rt, Class, Mono};
+use millrace_types::TopicId;
 use std::cell::{Cell, RefCell};
 use std::collections::HashSet;
 use std::future::Future;

@@ -1,12 +1,14 @@
 //! Finds this node's ID and peer addresses at startup, and passes them to the engine.
 
+use millrace_base::node_id::NodeId;
 use millrace_common::config::Config;
 use millrace_common::failure::Failure;
 use millrace_common::listener::Listener;
 use millrace_common::sockets::AdvertisedListener;
-use millrace_common::units::{HostPort, is_everywhere};
-use millrace_engine::api::{self, ClusterConfig, EngineConfig, NodeId, PeerIdentity, Placement};
-use millrace_engine::rt::{self, dns};
+use millrace_common::units::is_everywhere;
+use millrace_engine::api::{self, ClusterConfig, EngineConfig, PeerIdentity, Placement};
+use millrace_plumbing::host_port::HostPort;
+use millrace_rt::{self as rt, dns};
 
 /// How this node connects to others.
 pub struct Peering {

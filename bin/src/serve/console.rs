@@ -7,7 +7,7 @@ use millrace_common::units::is_loopback;
 use millrace_http_admin::Security;
 use millrace_http_console::Settings;
 use millrace_net::ListenerConfig;
-use millrace_net::tls::ClientAuth;
+use millrace_security::tls::ClientAuth;
 
 pub fn settings(config: &Config, listeners: &[ListenerConfig]) -> Settings {
     let advertised = listeners

@@ -2,9 +2,9 @@
 
 use crate::serve::tls::ListenerTls;
 use millrace_engine::api::Broker;
-use millrace_engine::api::meta::Overrides;
-use millrace_engine::api::meta::config::dynamic_warning;
-use millrace_engine::rt;
+use millrace_meta::Overrides;
+use millrace_meta::config::dynamic_warning;
+use millrace_rt as rt;
 use std::time::Duration;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);

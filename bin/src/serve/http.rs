@@ -4,10 +4,10 @@ use super::tls::ListenerTls;
 use millrace_common::config::Config;
 use millrace_common::failure::Failure;
 use millrace_common::host::ports;
-use millrace_common::units::HostPort;
 use millrace_http_records::{Endpoint, Security};
 use millrace_http_server::auth::Authenticator;
 use millrace_net::{ListenerConfig, StaticUsers};
+use millrace_plumbing::host_port::HostPort;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

@@ -4,7 +4,7 @@ use millrace_common::config::Config;
 use millrace_common::failure::Failure;
 use millrace_common::host::Finding;
 use millrace_common::listener::Listener;
-use millrace_net::jaas;
+use millrace_security::jaas;
 use millrace_security::kerberos::{Acceptor, MECHANISM, ShortNameRules};
 
 const JAAS: &str = "gssapi.sasl.jaas.config";

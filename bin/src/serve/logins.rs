@@ -4,13 +4,15 @@ use super::kerberos;
 use millrace_common::config::Config;
 use millrace_common::failure::Failure;
 use millrace_common::listener::Listener;
-use millrace_net::oauth::{
+use millrace_net::{ListenerConfig, StaticUsers};
+use millrace_security::jaas;
+use millrace_security::kerberos::MECHANISM as GSSAPI;
+use millrace_security::mechanism::Mechanism;
+use millrace_security::oauth::{
     Authorities, KeySource, ProviderKeys, ProviderLocation, TokenCheck, TokenRules,
 };
-use millrace_net::tls::ClientAuth;
-use millrace_net::tls::keystore::trusted_pem;
-use millrace_net::{ListenerConfig, Mechanism, StaticUsers, jaas};
-use millrace_security::kerberos::MECHANISM as GSSAPI;
+use millrace_security::tls::ClientAuth;
+use millrace_security::tls::keystore::trusted_pem;
 use std::time::Duration;
 
 /// The enabled mechanisms. Unless the settings name them, PLAIN is enabled only with TLS, and OAUTHBEARER never.

@@ -29,9 +29,9 @@ use millrace_common::host::{Severity, ports};
 use millrace_common::lock;
 use millrace_common::preflight;
 use millrace_common::sockets::{self, Listeners};
-use millrace_engine::api::meta::config::Note;
 use millrace_http_admin as admin;
 use millrace_memory as memory;
+use millrace_meta::config::Note;
 
 /// How soon a node that was removed from its cluster notices a signal.
 const REMOVED_POLL_INTERVAL: std::time::Duration = std::time::Duration::from_millis(100);

@@ -4,9 +4,9 @@ use super::net_limits;
 use millrace_common::config::default_memory_bytes;
 use millrace_common::host::limits::DescriptorBudget;
 use millrace_engine::api::EngineConfig;
-use millrace_engine::api::meta::{Image, limits as cluster_limits};
-use millrace_engine::types::limits::OPEN_SEGMENTS_PER_SHARD_MAX;
+use millrace_meta::{Image, limits as cluster_limits};
 use millrace_net::NetConfig;
+use millrace_types::limits::OPEN_SEGMENTS_PER_SHARD_MAX;
 
 const KIB: u64 = 1 << 10;
 const GIB: u64 = 1 << 30;

@@ -3,8 +3,8 @@
 use millrace_common::config::Config;
 use millrace_common::failure::Failure;
 use millrace_common::user_input::IN_USE;
-use millrace_engine::tier::TierOptions;
 use millrace_objects::{Reachability, Store};
+use millrace_tier::TierOptions;
 use std::sync::Arc;
 use std::time::Duration;
 

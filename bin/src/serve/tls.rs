@@ -6,15 +6,15 @@ use crate::serve::watched::{self, FileStamp};
 use millrace_common::config::Config;
 use millrace_common::failure::Failure;
 use millrace_common::listener::{Listener, Protocol};
-use millrace_engine::api::meta::Overrides;
-use millrace_engine::api::meta::config::is_reloadable;
 use millrace_http_monitor::certificates;
 use millrace_http_server::tls::PortTls;
+use millrace_meta::Overrides;
+use millrace_meta::config::is_reloadable;
 use millrace_net::SettingsValidator;
-use millrace_net::pem::on_lines;
-use millrace_net::tls::keystore::{Passwords, StoreError, identity_pem, trusted_pem};
-use millrace_net::tls::principal::PrincipalRules;
-use millrace_net::tls::{
+use millrace_security::pem::on_lines;
+use millrace_security::tls::keystore::{Passwords, StoreError, identity_pem, trusted_pem};
+use millrace_security::tls::principal::PrincipalRules;
+use millrace_security::tls::{
     CipherSuites, ClientAuth, TlsError, TlsIdentity, TlsMaterial, TlsVersions, out_of_date,
 };
 use std::fmt;
@@ -460,9 +460,9 @@ impl ListenerTls {
 mod tests {
     use super::*;
     use millrace_common::config::Settings;
-    use millrace_engine::api::meta::{ConfigEdit, Image};
-    use millrace_engine::rt::sim::{Sim, SimConfig};
+    use millrace_meta::{ConfigEdit, Image};
     use millrace_net::NetConfig;
+    use millrace_rt::sim::{Sim, SimConfig};
 
     const DATA: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../net/tests/data/tls");
 

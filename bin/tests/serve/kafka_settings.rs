@@ -2,8 +2,8 @@
 
 use crate::wire::Wire;
 use crate::{Broker, Dir, millrace, refusal};
-use millrace_net::wire::config_codes::{operation, resource};
-use millrace_net::wire::incremental_alter_configs::{
+use millrace_wire::config_codes::{operation, resource};
+use millrace_wire::incremental_alter_configs::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
 };
 use std::io::{Read, Write};

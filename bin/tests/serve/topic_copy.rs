@@ -3,12 +3,12 @@
 use crate::records::RECORDS;
 use crate::words::{contents, fails, objects, run, words};
 use crate::{Broker, Dir, millrace, numbers};
-use millrace_net::client::{ClientError, Cluster, requests};
-use millrace_net::dial::LoginFlags;
-use millrace_net::wire::Str;
-use millrace_net::wire::batch::BatchBuilder;
-use millrace_net::wire::init_producer_id::InitProducerIdRequest;
-use millrace_net::wire::record::Record;
+use millrace_client::dial::LoginFlags;
+use millrace_client::{ClientError, Cluster, requests};
+use millrace_wire::Str;
+use millrace_wire::batch::BatchBuilder;
+use millrace_wire::init_producer_id::InitProducerIdRequest;
+use millrace_wire::record::Record;
 
 #[test]
 fn copy_keeps_records_and_configs() {

@@ -1,11 +1,11 @@
 //! A minimal Kafka client for requests that the binary's own commands do not send. It has one request in flight at a time.
 
-use millrace_net::wire::create_topics::{CreatableTopic, CreateTopicsRequest};
-use millrace_net::wire::delete_records::{
+use millrace_wire::create_topics::{CreatableTopic, CreateTopicsRequest};
+use millrace_wire::delete_records::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
 };
-use millrace_net::wire::init_producer_id::InitProducerIdRequest;
-use millrace_net::wire::{Request, Str, frame};
+use millrace_wire::init_producer_id::InitProducerIdRequest;
+use millrace_wire::{Request, Str, frame};
 use std::io::{Read, Write};
 use std::net::TcpStream;
 

@@ -1,8 +1,8 @@
 //! Fuzzes the small files that `millrace adopt` reads from a Kafka log directory. The parsed result must be bounded by the input size.
 
 use millrace_engine::offline::formats::kafka;
-use millrace_engine::records::crc32c;
-use millrace_engine::types::Offset;
+use millrace_records::crc32c;
+use millrace_types::Offset;
 
 /// Any of the files: each reader gets the bytes. A producer snapshot also with its checksum put right.
 pub fn adopt(data: &[u8]) {

@@ -1,17 +1,17 @@
 //! Fuzzes record batches in every codec. The broker's and the client's parsers must agree, and decompression must be bounded.
 
 use bytes::Bytes;
-use millrace_engine::api::meta::TopicConfig;
-use millrace_engine::api::meta::config::TimestampType;
-use millrace_engine::offline::formats::{
-    RecordSizeLimit, RecordValidator, Search, TimestampQuery, check_compressed,
-};
-use millrace_engine::records::{BatchHeader, CRC_START, Checked, Codec, LOG_OVERHEAD, crc32c};
-use millrace_engine::types::Offset;
-use millrace_engine::types::limits::BATCH_HEADER_BYTES;
-use millrace_net::wire::batch::{Batch, BatchBuilder, ControlKind};
-use millrace_net::wire::compress::CompressError;
-use millrace_net::wire::record::Record;
+use millrace_meta::TopicConfig;
+use millrace_meta::config::TimestampType;
+use millrace_records::search::{Search, TimestampQuery};
+use millrace_records::{BatchHeader, CRC_START, Checked, Codec, LOG_OVERHEAD, crc32c};
+use millrace_storage::log::decompress::{RecordSizeLimit, validate_blocking as check_compressed};
+use millrace_storage::log::validate::RecordValidator;
+use millrace_types::Offset;
+use millrace_types::limits::BATCH_HEADER_BYTES;
+use millrace_wire::batch::{Batch, BatchBuilder, ControlKind};
+use millrace_wire::compress::CompressError;
+use millrace_wire::record::Record;
 
 /// What a batch may decompress into here.
 pub const DECOMPRESSED_BYTES_MAX: usize = 256 << 10;

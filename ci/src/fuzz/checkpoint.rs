@@ -1,8 +1,8 @@
 //! Fuzzes checkpoints. A checkpoint that parses must round-trip.
 
-use millrace_engine::offline::formats::Checkpoint;
-use millrace_engine::types::JournalSequence;
-use millrace_engine::types::limits::BLOCK_BYTES;
+use millrace_storage::checkpoint::Checkpoint;
+use millrace_types::JournalSequence;
+use millrace_types::limits::BLOCK_BYTES;
 
 /// Positions in a segment have 31 bits.
 const SEGMENT_BYTES_MAX: u64 = 1 << 31;

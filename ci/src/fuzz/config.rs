@@ -2,7 +2,8 @@
 
 use millrace_common::config::parse_file;
 use millrace_common::host::Machine;
-use millrace_common::units::{ByteSize, HostPort};
+use millrace_plumbing::byte_size::ByteSize;
+use millrace_plumbing::host_port::HostPort;
 use std::fmt::Display;
 use std::str::FromStr;
 

@@ -2,15 +2,16 @@
 
 use super::with_files;
 use crate::sim::wire::{Conn, address};
-use millrace_engine::api::meta::{Command, Overrides};
-use millrace_engine::api::{Acks, AppendItem, Broker, EngineConfig, Mailboxes, SmallParts};
-use millrace_engine::rt::{self, Class, Listener, ReadHalf, TcpStream};
-use millrace_engine::types::{PartitionId, TopicId};
-use millrace_net::wire::api_versions::ApiVersionsRequest;
-use millrace_net::wire::batch::BatchBuilder;
-use millrace_net::wire::metadata::MetadataRequest;
-use millrace_net::wire::record::Record;
+use millrace_engine::api::{Broker, EngineConfig, Mailboxes, SmallParts};
+use millrace_meta::{Command, Overrides};
 use millrace_net::{NetConfig, NetShared, serve};
+use millrace_rt::{self as rt, Class, Listener, ReadHalf, TcpStream};
+use millrace_storage::requests::{Acks, AppendItem};
+use millrace_types::{PartitionId, TopicId};
+use millrace_wire::api_versions::ApiVersionsRequest;
+use millrace_wire::batch::BatchBuilder;
+use millrace_wire::metadata::MetadataRequest;
+use millrace_wire::record::Record;
 use std::sync::Arc;
 use std::time::Duration;
 

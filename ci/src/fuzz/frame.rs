@@ -3,9 +3,9 @@
 
 use super::request;
 use bytes::{Bytes, BytesMut};
-use millrace_net::wire::frame::{self, RequestHeader, take_frame};
-use millrace_net::wire::{Reader, WireError, Writer};
 use millrace_net::{Framed, ReceiveBuffer};
+use millrace_wire::frame::{self, RequestHeader, take_frame};
+use millrace_wire::{Reader, WireError, Writer};
 
 /// Largest frame taken; a broker takes larger ones, for which it makes as much room.
 pub const SIZE_MAX: usize = 64 << 10;

@@ -1,7 +1,7 @@
 //! Fuzzes index files. An accepted index must be monotonic, must round-trip, and must never point past the lookup target.
 
 use super::{take, take_u16};
-use millrace_engine::offline::formats::SegmentIndex;
+use millrace_storage::log::index::SegmentIndex;
 
 /// The length of the segment, three bytes; the length of `.index`, two; `.index`; `.timeindex`.
 pub fn index(data: &[u8]) {

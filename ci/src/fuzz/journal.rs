@@ -5,13 +5,16 @@
 use super::mutate::mutate;
 use super::with_files;
 use crate::sim::seeds::Rng;
-use millrace_engine::offline::formats::{
-    CarryOver, CommitHeader, CommitRebuilder, Digest, DigestCommit, ENTRY_HEADER_BYTES, EntryKind,
-    HEADER_BYTES, JournalId, JournalScan, Reference, SegmentName, body_crc, entries,
-};
 use millrace_engine::offline::inspect::dump::{Item, dump};
-use millrace_engine::types::limits::BLOCK_BYTES;
-use millrace_engine::types::{JournalSequence, Offset, TopicId};
+use millrace_storage::journal::digest::{Digest, DigestCommit, Reference, SegmentName};
+use millrace_storage::journal::entry::{
+    CarryOver, CommitHeader, ENTRY_HEADER_BYTES, EntryKind, HEADER_BYTES, JournalId, body_crc,
+    entries,
+};
+use millrace_storage::journal::rebuild::CommitRebuilder;
+use millrace_storage::journal::recover::JournalScan;
+use millrace_types::limits::BLOCK_BYTES;
+use millrace_types::{JournalSequence, Offset, TopicId};
 use std::io;
 use std::path::{Path, PathBuf};
 

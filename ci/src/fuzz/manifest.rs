@@ -1,6 +1,6 @@
 //! Fuzzes manifests. A manifest that parses must round-trip.
 
-use millrace_engine::offline::formats::Manifest;
+use millrace_storage::manifest::Manifest;
 
 /// A manifest, as it is and with its checksum put right.
 pub fn manifest(data: &[u8]) {

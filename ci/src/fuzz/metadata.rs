@@ -2,11 +2,8 @@
 //!
 //! A file that loads must remain usable: the log accepts another batch, and the image applies every command.
 
-use millrace_engine::api::meta::{Command, Image, machine};
-use millrace_engine::offline::formats::meta_log::{
-    Recovered, encode_records, recover, stored_node,
-};
-use millrace_engine::offline::formats::meta_snapshot as snapshot;
+use millrace_meta::format::{Recovered, encode_records, recover, stored_node};
+use millrace_meta::{Command, Image, machine, snapshot};
 use std::sync::Arc;
 
 const PREAMBLE: usize = 16;

@@ -20,7 +20,7 @@ pub mod schemas;
 pub mod segment;
 pub mod trial;
 
-use millrace_engine::rt::sim::{Sim, SimConfig};
+use millrace_rt::sim::{Sim, SimConfig};
 use std::future::Future;
 use std::path::Path;
 

@@ -1,11 +1,9 @@
 //! Fuzzes request and response bodies for every supported API key and version. A message that decodes must round-trip.
 
 use bytes::Bytes;
-use millrace_net::wire::primitives::{
-    DECODE_MEMORY_FACTOR, DECODE_MEMORY_MAX, DECODE_MEMORY_SLACK,
-};
-use millrace_net::wire::versions::APIS;
-use millrace_net::wire::{self, ApiKey, Message, Reader, Request, WireError, Writer};
+use millrace_wire::primitives::{DECODE_MEMORY_FACTOR, DECODE_MEMORY_MAX, DECODE_MEMORY_SLACK};
+use millrace_wire::versions::APIS;
+use millrace_wire::{self as wire, ApiKey, Message, Reader, Request, WireError, Writer};
 use std::fmt::Debug;
 
 /// In the first byte of an input: a response, not a request.

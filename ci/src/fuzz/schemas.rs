@@ -3,7 +3,7 @@
 //! The input is a byte for the format, and then these fields, separated by 0x1e: a referenced schema, a stored schema, a new schema,
 //! a record, and a key and a value of `_schemas`.
 
-use millrace_engine::api::Image;
+use millrace_meta::Image;
 use millrace_registry::codec::{Codecs, Notation};
 use millrace_registry::{Access, Request, State, handle};
 use millrace_schema::Format;

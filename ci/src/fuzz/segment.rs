@@ -3,14 +3,16 @@
 //! A segment that passes verification must be fully readable, and no read may return data that is not in the file.
 
 use super::{take, take_u16, with_files};
-use millrace_engine::offline::formats::{
-    Contents, EpochHistory, Expected, HeaderScan, Seen, SegmentFiles, UnsavedChecksums, Walker,
-    block_checksum, check_segment, segment_stem,
-};
+use millrace_engine::offline::formats::{Contents, Expected, Seen, Walker, check_segment};
 use millrace_engine::offline::inspect::dump::{Item, dump};
 use millrace_engine::offline::inspect::{Finding, Level};
-use millrace_engine::types::limits::BLOCK_BYTES;
-use millrace_engine::types::{Offset, PartitionId, TopicId};
+use millrace_storage::log::checksums::block_checksum;
+use millrace_storage::log::epochs::EpochHistory;
+use millrace_storage::log::header_scan::HeaderScan;
+use millrace_storage::log::index::segment_stem;
+use millrace_storage::log::segment::{SegmentFiles, UnsavedChecksums};
+use millrace_types::limits::BLOCK_BYTES;
+use millrace_types::{Offset, PartitionId, TopicId};
 use std::io;
 use std::path::{Path, PathBuf};
 

@@ -1,9 +1,9 @@
 //! Shrinks the engine's capacities in half of all runs, so that a minute reaches what a year would.
 
 use super::seeds::Rng;
-use millrace_engine::api::Capacity;
+use millrace_base::capacity::Capacity;
 #[cfg(feature = "plants")]
-use millrace_engine::api::ShrunkCapacities;
+use millrace_base::capacity::ShrunkCapacities;
 
 /// Each capacity, and the range of its tiny values.
 const TINY: [(Capacity, u64, u64); 7] = [

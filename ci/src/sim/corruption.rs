@@ -3,7 +3,7 @@
 use super::disks::{DATA_DIRS, is_in_move_directory};
 use super::run_plan::{CorruptionKind, CorruptionTarget};
 use super::seeds::Rng;
-use millrace_engine::rt::sim::SimDisk;
+use millrace_rt::sim::SimDisk;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 

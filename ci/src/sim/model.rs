@@ -2,8 +2,8 @@
 //!
 //! The model survives broker crashes. Its facts are dropped only when their topic is deleted.
 
-use millrace_engine::records::{BatchHeader, crc32c};
-use millrace_engine::rt::Mono;
+use millrace_records::{BatchHeader, crc32c};
+use millrace_rt::Mono;
 use std::collections::{BTreeMap, HashMap};
 
 /// A partition of one incarnation of a topic. Deleting and recreating a topic starts its next `life`.

@@ -4,10 +4,10 @@
 
 use super::seeds::Rng;
 use bytes::Bytes;
-use millrace_engine::rt::sim::{NodeId, Sim};
-use millrace_engine::rt::{self, Mono};
-use millrace_engine::tier::ObjectStore;
-use millrace_engine::tier::store::{
+use millrace_rt::sim::{NodeId, Sim};
+use millrace_rt::{self as rt, Mono};
+use millrace_tier::ObjectStore;
+use millrace_tier::store::{
     ETag, KEYS_PER_REQUEST_MAX, OBJECT_BYTES_MAX, Precondition, Progress, StoreError, StoreFuture,
 };
 use std::collections::BTreeMap;

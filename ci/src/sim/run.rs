@@ -14,8 +14,8 @@ use super::run_plan::{
 use super::security::SecurityContext;
 use super::wire;
 use super::world::{RunCounts, World};
-use millrace_engine::rt;
-use millrace_engine::rt::sim::{Between, CrashPolicy, Sim, SimConfig};
+use millrace_rt as rt;
+use millrace_rt::sim::{Between, CrashPolicy, Sim, SimConfig};
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;

@@ -7,7 +7,7 @@ use super::disks::plan::{DiskSettings, DiskStep};
 use super::model::{FlushPolicy, Retention};
 use super::seeds::Rng;
 use super::write_through::{self, WriteThroughMode};
-use millrace_engine::rt::sim::{CrashPolicy, Unsynced};
+use millrace_rt::sim::{CrashPolicy, Unsynced};
 
 /// One seed in this many begins with 8 to 10 shards.
 const MANY_SHARDS_OF: u64 = 6;

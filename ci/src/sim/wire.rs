@@ -1,8 +1,8 @@
 //! A Kafka client connection over the simulated network. A response that does not match its request counts as a lost connection.
 
 use bytes::Bytes;
-use millrace_engine::rt::{self, TcpStream};
-use millrace_net::wire::{Request, Str, frame};
+use millrace_rt::{self as rt, TcpStream};
+use millrace_wire::{Request, Str, frame};
 use std::net::SocketAddr;
 use std::time::Duration;
 

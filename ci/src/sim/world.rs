@@ -9,13 +9,13 @@ use super::run_plan::RunSettings;
 use super::security::SecurityContext;
 use super::wire::address;
 use super::write_through::{WriteThroughCounts, WriteThroughMode, erase_delay_setting};
-use millrace_engine::api::meta::FeatureLevel;
 use millrace_engine::api::{
     Broker, Counters, EngineConfig, EngineHandle, Mailboxes, OnFatal, SmallParts,
 };
-use millrace_engine::rt::sim::{CrashPolicy, NodeId, Sim, SimDisk, Unsynced};
-use millrace_engine::rt::{self, Class, Joined, Listener, Mono};
+use millrace_meta::FeatureLevel;
 use millrace_net::{Listeners, NetConfig, NetShared, serve};
+use millrace_rt::sim::{CrashPolicy, NodeId, Sim, SimDisk, Unsynced};
+use millrace_rt::{self as rt, Class, Joined, Listener, Mono};
 use std::cell::RefCell;
 use std::io;
 use std::path::PathBuf;

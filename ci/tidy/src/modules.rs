@@ -139,7 +139,6 @@ const ENGINE: &[Row] = &[
         &[BASE, "adoption_marker shard offline/inspect"],
     ),
     ("offline/formats", &[BASE, "offline/inspect offline/adopt"]),
-    ("offline/recover", &[]),
     ("offline", &[]),
 ];
 
@@ -217,19 +216,14 @@ const COMMON: &[Row] = &[
 /// Parsing and rejecting what users type.
 const INPUT: &str = "failure units user_input";
 
-/// What the roots of `engine` and `net` import from lower crates. Every module of these two may import them.
-const ENGINE_IMPORTS: &str = "capacity data_dirs error id_text injected_bug meta node_id rate_limits records requests response_memory \
-                              rt tier types unreadable";
-const NET_IMPORTS: &str = "Mechanism config_providers dial jaas oauth pem scram tls wire";
-
-/// A crate's directory, its rows, and what its root imports.
-type Table<'a> = (&'a str, &'a [Row], &'a str);
+/// A crate's directory and its rows.
+type Table<'a> = (&'a str, &'a [Row]);
 
 const TABLES: &[Table] = &[
-    ("engine/storage", STORAGE, ""),
-    ("engine", ENGINE, ENGINE_IMPORTS),
-    ("net", NET, NET_IMPORTS),
-    ("bin/common", COMMON, ""),
+    ("engine/storage", STORAGE),
+    ("engine", ENGINE),
+    ("net", NET),
+    ("bin/common", COMMON),
 ];
 
 /// Checks what the modules of these crates import, outside of tests.
@@ -239,7 +233,7 @@ pub fn check(files: &[SourceFile]) -> Vec<Finding> {
 
 fn check_against(tables: &[Table], files: &[SourceFile]) -> Vec<Finding> {
     let mut findings = Vec::new();
-    for &(folder, rows, root_imports) in tables {
+    for &(folder, rows) in tables {
         check_order(folder, rows, &mut findings);
         let sources = format!("{folder}/src/");
         for file in files.iter().filter(|f| f.path.starts_with(&sources)) {
@@ -252,13 +246,9 @@ fn check_against(tables: &[Table], files: &[SourceFile]) -> Vec<Finding> {
                 findings.push(Finding::new(file.path.clone(), what));
                 continue;
             };
-            for (at, path) in imports(file, &module) {
-                if root_imports
-                    .split(' ')
-                    .any(|name| path.first().is_some_and(|first| first == name))
-                {
-                    continue;
-                }
+            let lower = lower_imports(file)
+                .filter(|(_, path)| folder == "engine" && row_of(rows, path).is_some());
+            for (at, path) in imports(file, &module).into_iter().chain(lower) {
                 let Some(imported) = row_of(rows, &path) else {
                     let what = format!("`crate::{}` is no module of the table", path.join("::"));
                     findings.push(Finding::new(location(file, at), what));
@@ -336,6 +326,19 @@ fn imports(file: &SourceFile, module: &[String]) -> Vec<(usize, Vec<String>)> {
     found
 }
 
+/// The modules of `millrace_storage` that the file's code names, and `millrace_coord` as `coord`, with their positions.
+fn lower_imports(file: &SourceFile) -> impl Iterator<Item = (usize, Vec<String>)> {
+    let mut found = Vec::new();
+    for at in file.idents("millrace_storage") {
+        let paths = paths_at(&file.code[at..]).into_iter();
+        found.extend(paths.map(|path| (at, path[1..].to_vec())));
+    }
+    for at in file.idents("millrace_coord") {
+        found.push((at, vec!["coord".to_string()]));
+    }
+    found.into_iter().filter(|(at, _)| !file.is_test_at(*at))
+}
+
 fn location(file: &SourceFile, at: usize) -> String {
     format!("{}:{}", file.path, file.line_of(at))
 }
@@ -354,7 +357,7 @@ mod tests {
     /// What `text` in a file at `path` breaks.
     fn check_text(path: &str, text: &str) -> Vec<String> {
         let file = SourceFile::new(path, text);
-        let found = check_against(&[("engine", ROWS, "")], &[file]);
+        let found = check_against(&[("engine", ROWS)], &[file]);
         found.into_iter().map(|f| f.message).collect()
     }
 
@@ -369,6 +372,14 @@ mod tests {
         assert_eq!(found, ["`log` may not import `services/a`"]);
         let test = "#[cfg(test)]\nmod tests { use crate::services::b; }";
         assert!(check_text(log, test).is_empty());
+    }
+
+    #[test]
+    fn modules_of_the_storage_crate_have_rows_too() {
+        let text = "use millrace_storage::{log::A, requests::B};";
+        assert!(check_text("engine/src/services/a.rs", text).is_empty());
+        let found = check_text("engine/src/error.rs", text);
+        assert_eq!(found, ["`error` may not import `log`"]);
     }
 
     #[test]
@@ -390,7 +401,7 @@ mod tests {
     #[test]
     fn the_table_permits_no_circle() {
         let rows: &[Row] = &[("log", &["error"]), ("error", &["log"])];
-        let found = check_against(&[("engine", rows, "")], &[]);
+        let found = check_against(&[("engine", rows)], &[]);
         assert_eq!(found.len(), 1, "{found:?}");
     }
 }

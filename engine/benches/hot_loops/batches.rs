@@ -1,8 +1,8 @@
 //! Benchmarks the validation of produced batches: checksum, header and record framing. All inputs are valid batches.
 
 use criterion::{BenchmarkId, Criterion, Throughput};
-use millrace_engine::records::{BatchHeader, Checked, build, crc32c, framing};
-use millrace_engine::types::limits::BATCH_HEADER_BYTES;
+use millrace_records::{BatchHeader, Checked, build, crc32c, framing};
+use millrace_types::limits::BATCH_HEADER_BYTES;
 use std::hint::black_box;
 
 /// A typical batch size for clients with default or slightly larger settings.

@@ -4,8 +4,8 @@
 
 use crate::Numbers;
 use criterion::{BatchSize, Criterion};
-use millrace_engine::api::meta::{Command, Image, Overrides, machine};
-use millrace_engine::types::TopicId;
+use millrace_meta::{Command, Image, Overrides, machine};
+use millrace_types::TopicId;
 use std::hint::black_box;
 use std::sync::Arc;
 

@@ -2,7 +2,7 @@
 
 use crate::Numbers;
 use criterion::{BatchSize, Criterion};
-use millrace_engine::offline::formats::SegmentIndex;
+use millrace_storage::log::index::SegmentIndex;
 use std::hint::black_box;
 
 /// Kafka's defaults of `segment.bytes` and `index.interval.bytes`.

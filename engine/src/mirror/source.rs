@@ -2,10 +2,10 @@
 //!
 //! A connection only translates requests, and bounds the time that each takes. Routing, retries and every check are the engine's.
 
-use super::SourceSetting;
-use crate::meta::access::Acl;
-use crate::types::{LeaderEpoch, Offset, PartitionId, TopicId};
 use bytes::Bytes;
+use millrace_meta::access::Acl;
+use millrace_meta::mirrors::settings::SourceSetting;
+use millrace_types::{LeaderEpoch, Offset, PartitionId, TopicId};
 use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::rc::Rc;

@@ -1,18 +1,18 @@
 //! Compares the aborted transactions of a log with a model, while they are spilled, lost, expired and truncated.
 
 use crate::api::{EngineConfig, Mailboxes};
-use crate::capacity::Capacity;
-use crate::log::aborted::ABORTED_DIR;
-use crate::log::truncate::TruncationReason;
-use crate::meta::Command;
 use crate::node;
-use crate::records::{BatchHeader, build, control, stamp};
 use crate::replica::Replica;
-use crate::rt;
-use crate::rt::sim::{CrashPolicy, Sim, SimConfig};
 use crate::services::partitions::clock_now;
 use crate::shard::Shard;
-use crate::types::{Offset, PartitionId, Producer, ProducerEpoch, TopicId};
+use millrace_base::capacity::Capacity;
+use millrace_meta::Command;
+use millrace_records::{BatchHeader, build, control, stamp};
+use millrace_rt as rt;
+use millrace_rt::sim::{CrashPolicy, Sim, SimConfig};
+use millrace_storage::log::aborted::ABORTED_DIR;
+use millrace_storage::log::truncate::TruncationReason;
+use millrace_types::{Offset, PartitionId, Producer, ProducerEpoch, TopicId};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::rc::Rc;

@@ -4,10 +4,10 @@
 //! elections that the metadata has and this file lacks. Losing the file therefore only repeats warnings.
 
 use super::checked_json;
-use crate::meta::{Image, MetaHandle};
-use crate::rt::{self, Class};
-use crate::types::LeaderEpoch;
-use crate::unreadable::read_file;
+use millrace_base::unreadable::read_file;
+use millrace_meta::{Image, MetaHandle};
+use millrace_rt::{self as rt, Class};
+use millrace_types::LeaderEpoch;
 use serde::{Deserialize, Serialize};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -17,7 +17,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 const FILE_NAME: &str = "accepted-losses.json";
-const BYTES_MAX: u64 = 512 * crate::types::limits::PARTITIONS_MAX as u64;
+const BYTES_MAX: u64 = 512 * millrace_types::limits::PARTITIONS_MAX as u64;
 /// Metadata changes within this time share one pass over the partitions.
 const UPDATE_DELAY: Duration = Duration::from_secs(1);
 

@@ -2,11 +2,11 @@
 //!
 //! It takes a bounded time. If it fails, the other nodes take over as they would after a crash.
 
-use crate::meta::{FeatureLevel, Image, PartitionMeta, Topic};
-use crate::node_id::NodeId;
-use crate::rt;
 use crate::services::replication::handover::{HANDOVER_TIMEOUT, hand_over_all};
 use crate::shard::Shard;
+use millrace_base::node_id::NodeId;
+use millrace_meta::{FeatureLevel, Image, PartitionMeta, Topic};
+use millrace_rt as rt;
 use std::rc::Rc;
 use std::time::Duration;
 

@@ -4,12 +4,13 @@
 
 use super::old_journal::CORRUPT_MARKER;
 use super::start::StartError;
-use crate::checkpoint::PARTS_DIR;
-use crate::journal::inventory;
-use crate::manifest::{DIRECTORY_FILE, Manifest};
-use crate::rt::{self, fs::DirEntry};
 use crate::shard::Shard;
 use crate::shard::config::EngineConfig;
+use millrace_rt as rt;
+use millrace_rt::fs::DirEntry;
+use millrace_storage::checkpoint::PARTS_DIR;
+use millrace_storage::journal::inventory;
+use millrace_storage::manifest::{DIRECTORY_FILE, Manifest};
 use std::io;
 use std::path::Path;
 use std::rc::Rc;
@@ -172,7 +173,7 @@ pub async fn retire_journal(shard: &Rc<Shard>, dir: &Path) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::rt::sim::{Sim, SimConfig};
+    use millrace_rt::sim::{Sim, SimConfig};
     use std::path::PathBuf;
 
     /// Asserts which files remain after the cleanup of a journal root that no manifest references.

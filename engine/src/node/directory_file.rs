@@ -3,9 +3,9 @@
 //! Startup writes the file before and after the manifest. A crash in between thus never makes either of them look like an older copy.
 
 use super::checked_json;
-use crate::manifest::DIRECTORY_FILE;
-use crate::rt;
-use crate::unreadable::read_file;
+use millrace_base::unreadable::read_file;
+use millrace_rt as rt;
+use millrace_storage::manifest::DIRECTORY_FILE;
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::path::Path;

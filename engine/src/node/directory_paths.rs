@@ -2,7 +2,7 @@
 
 use super::start::StartError;
 use crate::shard::config::EngineConfig;
-use crate::types::limits::DATA_DIRS_MAX;
+use millrace_types::limits::DATA_DIRS_MAX;
 use std::path::{Component, Path, PathBuf};
 
 /// The absolute paths of the data directories after the first.

@@ -1,7 +1,7 @@
 //! Tells the services of a shard when a failed data directory has taken replicas offline.
 
-use crate::rt::{self, Class};
 use crate::shard::Shard;
+use millrace_rt::{self as rt, Class};
 use std::rc::Rc;
 
 /// Lets a recovered shard survive the failure of any data directory but the first.

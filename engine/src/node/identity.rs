@@ -3,12 +3,12 @@
 //! The directory ID is durable before it is sent to another node, and the cluster ID before this node serves in that cluster.
 
 use super::checked_json;
-use crate::manifest::Manifest;
-use crate::meta::{Image, offline};
-use crate::node_id::NodeId;
-use crate::rt;
-use crate::types::TopicId;
-use crate::unreadable::read_file;
+use millrace_base::node_id::NodeId;
+use millrace_base::unreadable::read_file;
+use millrace_meta::{Image, offline};
+use millrace_rt as rt;
+use millrace_storage::manifest::Manifest;
+use millrace_types::TopicId;
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::path::{Path, PathBuf};

@@ -3,12 +3,12 @@
 //! Every shard receives every image in order. Before the command that produced an image completes, shard 0 has applied the image and queued
 //! it for the other shards.
 
-use crate::coord;
-use crate::meta::delta::ImageDelta;
-use crate::meta::{Image, MetaHandle};
 use crate::services::elections::log_data_loss;
 use crate::services::partitions::warn_of_batch_limits;
 use crate::shard::Shard;
+use millrace_coord as coord;
+use millrace_meta::delta::ImageDelta;
+use millrace_meta::{Image, MetaHandle};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;

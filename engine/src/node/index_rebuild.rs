@@ -1,9 +1,9 @@
 //! Rebuilds the indexes that were missing at startup, one segment of a shard at a time.
 
-use crate::log::reindex::rebuild_index;
-use crate::rt;
 use crate::shard::Shard;
-use crate::types::{Offset, PartitionId};
+use millrace_rt as rt;
+use millrace_storage::log::reindex::rebuild_index;
+use millrace_types::{Offset, PartitionId};
 use std::rc::Rc;
 use std::time::Duration;
 

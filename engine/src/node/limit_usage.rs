@@ -1,15 +1,15 @@
 //! Periodically measures how much of the engine's limits is in use, so that scrapes and probes only read the results.
 
-use crate::capacity::Capacity;
-use crate::journal::ring::RETAINED_FILES_MAX;
-use crate::log::aborted::FILES_MAX;
-use crate::log::producers::{ACTIVE_MS, ProducerUsage};
-use crate::meta::{FeatureLevel, Image, limits as meta_limits};
-use crate::rt::{self, Mono};
 use crate::services::partitions::clock_now;
 use crate::shard::Shard;
 use crate::shard::limits::Limit;
-use crate::types::limits::{
+use millrace_base::capacity::Capacity;
+use millrace_meta::{FeatureLevel, Image, limits as meta_limits};
+use millrace_rt::{self as rt, Mono};
+use millrace_storage::journal::ring::RETAINED_FILES_MAX;
+use millrace_storage::log::aborted::FILES_MAX;
+use millrace_storage::log::producers::{ACTIVE_MS, ProducerUsage};
+use millrace_types::limits::{
     ACTIVE_PRODUCERS_PER_PARTITION_MAX, GROUP_MEMBERS_MAX, IDEMPOTENCY_KEYS_PER_PARTITION_MAX,
     PRODUCERS_PER_PARTITION_MAX, SHARE_PARTITIONS_LOADED_MAX, TXN_ABORTED_PER_PARTITION_MAX,
     TXN_PARTITIONS_MAX,

@@ -2,11 +2,11 @@
 
 use super::directory::list_if_exists;
 use super::start::StartError;
-use crate::data_dirs::{DataDirIndex, DataDirs};
-use crate::log::directory::{move_aside, partition_of, read_topic_id};
-use crate::meta::Image;
 use crate::shard::owner::shard_of;
-use crate::types::PartitionId;
+use millrace_meta::Image;
+use millrace_storage::data_dirs::{DataDirIndex, DataDirs};
+use millrace_storage::log::directory::{move_aside, partition_of, read_topic_id};
+use millrace_types::PartitionId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::PathBuf;

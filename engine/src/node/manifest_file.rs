@@ -4,10 +4,10 @@
 //! journal in a newer format looks empty to it. The format therefore rises durably before any
 //! shard sees the new level, and it never falls.
 
-use crate::manifest::Manifest;
-use crate::meta::{DiskFormat, FeatureLevel, MetaHandle};
-use crate::rt::{self, Class, Semaphore};
 use futures_lite::future::BoxedLocal;
+use millrace_meta::{DiskFormat, FeatureLevel, MetaHandle};
+use millrace_rt::{self as rt, Class, Semaphore};
+use millrace_storage::manifest::Manifest;
 use std::cell::Cell;
 use std::io;
 use std::path::{Path, PathBuf};

@@ -1,13 +1,13 @@
 //! Collects a snapshot of one shard's metrics. It is plain data that may leave the shard's thread.
 
-use crate::journal::JournalStats;
-use crate::rt::{FlushMethod, ResourceShortage};
 use crate::services::partitions::{DataDirStatus, DiskRoom};
 use crate::services::replication::ReplicationHealth;
 use crate::shard::Shard;
 use crate::shard::limit_hits::LimitStatus;
 use crate::shard::metrics::Counters;
 use crate::shard::overhead::OverheadKind;
+use millrace_rt::{FlushMethod, ResourceShortage};
+use millrace_storage::journal::JournalStats;
 use std::path::PathBuf;
 use std::rc::Rc;
 

@@ -1,7 +1,7 @@
 //! Derives from the operator's options where a node listens for its peers, which address it advertises, and which seed it is.
 
-use crate::node_id::NodeId;
-use crate::rt::{self, dns};
+use millrace_base::node_id::NodeId;
+use millrace_rt::{self as rt, dns};
 use std::net::{IpAddr, SocketAddr};
 
 /// The port on which nodes listen for each other, unless another is given.
@@ -249,7 +249,7 @@ fn own_seed<'a>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::rt::sim::{Sim, SimConfig};
+    use millrace_rt::sim::{Sim, SimConfig};
 
     /// Evaluates flags on the machine 10.0.0.2, and returns `seed listen advertised names`.
     fn check(flags: &str) -> Result<String, AddressError> {

@@ -6,23 +6,23 @@
 
 use super::old_journal::{OldJournal, mark_corrupt_journal};
 use super::recovery_plan::RecoveryPlan;
-use crate::checkpoint::{Checkpoint, PartitionState};
-use crate::injected_bug::InjectedBug;
-use crate::journal::entry::{EntryHeader, EntryKind};
-use crate::journal::recover::{Commit, JournalScan};
-use crate::log::compact::swap::{self, SegmentSwap};
-use crate::log::corruption::is_corrupt_or_unreadable;
-use crate::log::restore::{
-    LastBlockCopy, ReplayOutcome, remove_unlisted_segments, restore_last_block,
-};
-use crate::log::stranded::StrandedFiles;
-use crate::log::truncate::TruncationReason;
-use crate::manifest::Manifest;
 use crate::replica::Replica;
-use crate::rt;
 use crate::services::partitions::{clock_now, partition_dir};
 use crate::shard::{Shard, owner};
-use crate::types::{JournalSequence, Offset, PartitionId};
+use millrace_base::injected_bug::InjectedBug;
+use millrace_rt as rt;
+use millrace_storage::checkpoint::{Checkpoint, PartitionState};
+use millrace_storage::journal::entry::{EntryHeader, EntryKind};
+use millrace_storage::journal::recover::{Commit, JournalScan};
+use millrace_storage::log::compact::swap::{self, SegmentSwap};
+use millrace_storage::log::corruption::is_corrupt_or_unreadable;
+use millrace_storage::log::restore::{
+    LastBlockCopy, ReplayOutcome, remove_unlisted_segments, restore_last_block,
+};
+use millrace_storage::log::stranded::StrandedFiles;
+use millrace_storage::log::truncate::TruncationReason;
+use millrace_storage::manifest::Manifest;
+use millrace_types::{JournalSequence, Offset, PartitionId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::rc::Rc;

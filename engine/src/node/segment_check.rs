@@ -3,17 +3,17 @@
 //! indexes.
 
 use super::directory::list_if_exists;
-use crate::log::checksums::checksum_position;
-use crate::log::corruption::RepairStatus;
-use crate::log::erasure::trim_restored;
-use crate::log::index::segment_stem;
-use crate::log::reindex::index_file_names;
-use crate::log::segments::SegmentSource;
-use crate::log::{PartitionLog, repair_markers};
-use crate::rt::{self, Class};
 use crate::shard::Shard;
-use crate::types::Offset;
-use crate::types::limits::BLOCK_BYTES;
+use millrace_rt::{self as rt, Class};
+use millrace_storage::log::checksums::checksum_position;
+use millrace_storage::log::corruption::RepairStatus;
+use millrace_storage::log::erasure::trim_restored;
+use millrace_storage::log::index::segment_stem;
+use millrace_storage::log::reindex::index_file_names;
+use millrace_storage::log::segments::SegmentSource;
+use millrace_storage::log::{PartitionLog, repair_markers};
+use millrace_types::Offset;
+use millrace_types::limits::BLOCK_BYTES;
 use std::collections::BTreeMap;
 use std::io;
 use std::rc::Rc;

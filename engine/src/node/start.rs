@@ -17,14 +17,7 @@ use super::old_journal;
 use super::recovery::Recovery;
 use super::recovery_plan::RecoveryPlan;
 use super::stop::{ShardShutdown, ShutdownCoordinator};
-use crate::journal::Journal;
-use crate::journal::entry::JournalId;
-use crate::journal::ring::{Ring, RingConfig};
-use crate::log::age::load_first_timestamps;
-use crate::manifest::{JournalRef, Manifest};
-use crate::meta::{self, FeatureLevel, MetaError, MetaHandle, MetaOptions, NodeInfo};
 use crate::peers::Dialer;
-use crate::rt::{self, Class};
 use crate::services;
 use crate::services::partitions::{
     Appender, Cleaner, DiskSpace, PartitionMemory, Scrubber, Writeback, run_aborted_files,
@@ -33,7 +26,14 @@ use crate::services::partitions::{
 use crate::shard::config::{EngineConfig, OnFatal};
 use crate::shard::mail::run_inbox;
 use crate::shard::{Shard, ShardIdentity};
-use crate::types::limits::JOURNAL_FIRST_FILE_BYTES;
+use millrace_meta::{self as meta, FeatureLevel, MetaError, MetaHandle, MetaOptions, NodeInfo};
+use millrace_rt::{self as rt, Class};
+use millrace_storage::journal::Journal;
+use millrace_storage::journal::entry::JournalId;
+use millrace_storage::journal::ring::{Ring, RingConfig};
+use millrace_storage::log::age::load_first_timestamps;
+use millrace_storage::manifest::{JournalRef, Manifest};
+use millrace_types::limits::JOURNAL_FIRST_FILE_BYTES;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::io;

@@ -4,11 +4,11 @@
 
 use super::mailboxes::{Mailboxes, ShutdownReport};
 use super::manifest_file::ManifestFile;
-use crate::manifest::Manifest;
-use crate::meta::MetaHandle;
-use crate::rt::InboxReceiver;
 use crate::services::partitions::StopOutcome;
 use crate::shard::Shard;
+use millrace_meta::MetaHandle;
+use millrace_rt::InboxReceiver;
+use millrace_storage::manifest::Manifest;
 use std::cell::RefCell;
 use std::io;
 use std::rc::Rc;

@@ -2,10 +2,12 @@
 //!
 //! They are never served, and are deleted only if they are known to belong to a deleted topic.
 
-use crate::log::directory::{anonymous_deleted_dir, move_aside, partition_of, read_topic_id};
-use crate::meta::{Image, deleted_topics};
-use crate::rt;
-use crate::types::TopicId;
+use millrace_meta::{Image, deleted_topics};
+use millrace_rt as rt;
+use millrace_storage::log::directory::{
+    anonymous_deleted_dir, move_aside, partition_of, read_topic_id,
+};
+use millrace_types::TopicId;
 use std::io;
 use std::path::Path;
 
@@ -76,7 +78,7 @@ fn is_deleted(name: &str) -> bool {
     let id = name
         .strip_suffix("-delete")
         .and_then(|rest| rest.rsplit_once('.'));
-    id.is_some_and(|(_, id)| crate::id_text::parse(id).is_some())
+    id.is_some_and(|(_, id)| millrace_base::id_text::parse(id).is_some())
 }
 
 #[cfg(test)]

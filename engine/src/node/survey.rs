@@ -5,9 +5,9 @@ use super::directory_set::{DirectorySet, LostDirectory, check_several_allowed};
 use super::lost_directories;
 use super::start::StartError;
 use crate::adoption_marker;
-use crate::manifest::Manifest;
-use crate::meta;
 use crate::shard::config::EngineConfig;
+use millrace_meta as meta;
+use millrace_storage::manifest::Manifest;
 use std::path::PathBuf;
 
 /// The configured data directories, matched against the manifest.

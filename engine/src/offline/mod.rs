@@ -5,4 +5,3 @@
 pub mod adopt;
 pub mod formats;
 pub mod inspect;
-pub mod recover;

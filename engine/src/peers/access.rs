@@ -1,6 +1,6 @@
 //! How a node's ports are protected. Nodes exchange this in their handshakes, and nothing of it is stored.
 
-use crate::meta::Image;
+use millrace_meta::Image;
 use serde::{Deserialize, Serialize};
 
 /// The reason and the remedy for [`NodeAccess::exposes_peer_port`], to follow the name of the node.

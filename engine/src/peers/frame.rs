@@ -10,8 +10,8 @@
 //! Numbers are little-endian.
 
 use super::transport::{PeerReader, PeerWriter};
-use crate::meta::limits::SNAPSHOT_BYTES_MAX;
-use crate::types::limits::PEER_FRAME_BYTES_MAX;
+use millrace_meta::limits::SNAPSHOT_BYTES_MAX;
+use millrace_types::limits::PEER_FRAME_BYTES_MAX;
 use std::io;
 
 pub(super) const HEADER_BYTES: usize = 16;

@@ -113,8 +113,8 @@ mod tests {
     use super::*;
     use crate::peers::frame;
     use crate::peers::transport::{PeerWriter, split};
-    use crate::rt::sim::{Sim, SimConfig};
-    use crate::rt::{self, Class, Listener, TcpStream};
+    use millrace_rt::sim::{Sim, SimConfig};
+    use millrace_rt::{self as rt, Class, Listener, TcpStream};
 
     async fn connection() -> (PeerReader, PeerWriter) {
         let listener = Listener::bind("127.0.0.1:0".parse().unwrap()).unwrap();

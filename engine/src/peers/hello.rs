@@ -4,9 +4,9 @@
 
 use super::PeerError;
 use super::access::NodeAccess;
-use crate::meta::{FeatureLevel, LogPosition, RetentionDefaults, StaticRetention};
-use crate::node_id::NodeId;
-use crate::types::limits::HELLO_BYTES_MAX;
+use millrace_base::node_id::NodeId;
+use millrace_meta::{FeatureLevel, LogPosition, RetentionDefaults, StaticRetention};
+use millrace_types::limits::HELLO_BYTES_MAX;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io;
@@ -158,7 +158,7 @@ impl Hello {
             cluster_label: None,
             node,
             directory,
-            incarnation: crate::rt::random_u64(),
+            incarnation: millrace_rt::random_u64(),
             shards,
             seeds,
             seed_order,

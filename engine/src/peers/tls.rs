@@ -5,7 +5,7 @@
 use super::PeerError;
 use super::identity::{PeerIdentity, explain, node_name};
 use super::transport::{PeerReader, PeerWriter, split};
-use crate::rt::{self, TcpStream, TlsSession};
+use millrace_rt::{self as rt, TcpStream, TlsSession};
 use rustls::{
     AlertDescription, ClientConnection, Connection, Error, InvalidMessage, ServerConnection,
 };

@@ -2,7 +2,9 @@
 //!
 //! Both halves share the TLS session, and no buffered byte is lost when a connection moves to another shard.
 
-use crate::rt::{self, DetachedStream, ReadHalf, TcpStats, TcpStream, TlsSession, WriteHalf};
+use millrace_rt::{
+    self as rt, DetachedStream, ReadHalf, TcpStats, TcpStream, TlsSession, WriteHalf,
+};
 use std::cell::RefCell;
 use std::future::poll_fn;
 use std::io::{self, IoSlice};

@@ -5,14 +5,14 @@
 //! the ISR. Transactions, markers and coordinators ignore `write.caching`.
 
 use super::{Replica, cached_acks};
-use crate::error::PartitionError;
-use crate::injected_bug::InjectedBug;
-use crate::journal::Journal;
-use crate::log::append::AcceptedBatch;
-use crate::requests::Acks;
-use crate::rt::{self, Mono, Notify, OneReceiver};
-use crate::types::limits::PENDING_ACKS_PER_PARTITION_MAX;
-use crate::types::{JournalSequence, LeaderEpoch, Offset};
+use millrace_base::error::PartitionError;
+use millrace_base::injected_bug::InjectedBug;
+use millrace_rt::{self as rt, Mono, Notify, OneReceiver};
+use millrace_storage::journal::Journal;
+use millrace_storage::log::append::AcceptedBatch;
+use millrace_storage::requests::Acks;
+use millrace_types::limits::PENDING_ACKS_PER_PARTITION_MAX;
+use millrace_types::{JournalSequence, LeaderEpoch, Offset};
 use std::rc::Rc;
 
 /// The conditions under which one write may be acknowledged.

@@ -1,13 +1,13 @@
 //! Appends through a replica, which supplies the leader epoch and is notified when the journal has flushed the batch.
 
 use super::{Replica, Role};
-use crate::error::PartitionError;
-use crate::log::append::{AcceptedBatch, Clock};
-use crate::log::follower_append::FollowerAppendError;
-use crate::records::BatchHeader;
-use crate::records::framing::Summary;
-use crate::requests::TxnMarker;
-use crate::types::{JournalSequence, LeaderEpoch};
+use millrace_base::error::PartitionError;
+use millrace_records::BatchHeader;
+use millrace_records::framing::Summary;
+use millrace_storage::log::append::{AcceptedBatch, Clock};
+use millrace_storage::log::follower_append::FollowerAppendError;
+use millrace_storage::requests::TxnMarker;
+use millrace_types::{JournalSequence, LeaderEpoch};
 use std::rc::Rc;
 
 impl Replica {

@@ -1,9 +1,9 @@
 //! A replica's view of the metadata: the topic, and the replicas and the ISR of its partition.
 
-use crate::error::PartitionError;
-use crate::meta::{Image, PartitionMeta, Topic};
-use crate::node_id::NodeId;
-use crate::types::{LeaderEpoch, PartitionId};
+use millrace_base::error::PartitionError;
+use millrace_base::node_id::NodeId;
+use millrace_meta::{Image, PartitionMeta, Topic};
+use millrace_types::{LeaderEpoch, PartitionId};
 use std::cell::{Cell, Ref, RefCell};
 use std::sync::Arc;
 

@@ -4,9 +4,9 @@
 
 use super::Replica;
 use super::waiters::CommitWaiters;
-use crate::rt::{self, OneReceiver};
-use crate::types::Offset;
-use crate::types::limits::PENDING_ACKS_PER_PARTITION_MAX;
+use millrace_rt::{self as rt, OneReceiver};
+use millrace_types::Offset;
+use millrace_types::limits::PENDING_ACKS_PER_PARTITION_MAX;
 use std::cell::Cell;
 
 pub struct CachedAcks {

@@ -8,13 +8,13 @@
 //! may have flushed. Verification cannot tell the two apart, and lets the longer log lead in both cases.
 
 use super::{Replica, Role};
-use crate::injected_bug::InjectedBug;
-use crate::log::PartitionLog;
-use crate::meta::PartitionMeta;
-use crate::meta::controller::SESSION_MS;
-use crate::node_id::NodeId;
-use crate::rt::{self, Mono};
-use crate::types::{LeaderEpoch, Offset};
+use millrace_base::injected_bug::InjectedBug;
+use millrace_base::node_id::NodeId;
+use millrace_meta::PartitionMeta;
+use millrace_meta::controller::SESSION_MS;
+use millrace_rt::{self as rt, Mono};
+use millrace_storage::log::PartitionLog;
+use millrace_types::{LeaderEpoch, Offset};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,6 +1,6 @@
 //! The fence with which a leader rejects appends while it hands over its leadership.
 
-use crate::requests::Acks;
+use millrace_storage::requests::Acks;
 use std::cell::Cell;
 
 /// While the fence is *raised*, the leader accepts only `acks=all`, so that no acknowledged record is lost. That may last as long as the

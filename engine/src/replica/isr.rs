@@ -2,8 +2,8 @@
 
 use super::progress::ReplicationProgress;
 use super::{Replica, cached_acks};
-use crate::node_id::NodeId;
-use crate::types::Offset;
+use millrace_base::node_id::NodeId;
+use millrace_types::Offset;
 use std::cell::{Ref, RefCell};
 
 #[derive(Default)]

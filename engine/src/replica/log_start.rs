@@ -3,12 +3,12 @@
 //! Only the leader decides on a new log start offset. Followers adopt the leader's.
 
 use super::{PendingAck, Replica, Role};
-use crate::error::PartitionError;
-use crate::injected_bug::InjectedBug;
-use crate::log::removal::RemovalReason;
-use crate::meta::config::tiering::RetentionLimits;
-use crate::rt;
-use crate::types::{JournalSequence, Offset};
+use millrace_base::error::PartitionError;
+use millrace_base::injected_bug::InjectedBug;
+use millrace_meta::config::tiering::RetentionLimits;
+use millrace_rt as rt;
+use millrace_storage::log::removal::RemovalReason;
+use millrace_types::{JournalSequence, Offset};
 use std::rc::Rc;
 
 impl Replica {

@@ -4,8 +4,8 @@
 //! have the source's records, so they count as one, which ends at the promotion.
 
 use super::Replica;
-use crate::meta::mirrors::PartitionOrigin;
-use crate::types::{LeaderEpoch, Offset};
+use millrace_meta::mirrors::PartitionOrigin;
+use millrace_types::{LeaderEpoch, Offset};
 
 impl Replica {
     #[inline]

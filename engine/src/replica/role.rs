@@ -4,12 +4,12 @@
 //! is the epoch with which a leader completes a reassignment.
 
 use super::{Replica, cached_acks, leader_epoch_of};
-use crate::error::PartitionError;
-use crate::injected_bug::InjectedBug;
-use crate::meta::{PartitionMeta, Topic};
-use crate::node_id::NodeId;
-use crate::rt;
-use crate::types::{LeaderEpoch, Offset};
+use millrace_base::error::PartitionError;
+use millrace_base::injected_bug::InjectedBug;
+use millrace_base::node_id::NodeId;
+use millrace_meta::{PartitionMeta, Topic};
+use millrace_rt as rt;
+use millrace_types::{LeaderEpoch, Offset};
 use std::sync::Arc;
 use std::time::Duration;
 

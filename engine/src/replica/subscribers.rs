@@ -1,7 +1,7 @@
 //! The replication streams that a leader notifies of its progress.
 
-use crate::meta::PartitionMeta;
-use crate::node_id::NodeId;
+use millrace_base::node_id::NodeId;
+use millrace_meta::PartitionMeta;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 

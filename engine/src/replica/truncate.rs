@@ -1,11 +1,11 @@
 //! Truncation and reset of a suspended replica's log, and what the replica knows about the records that they discard.
 
 use super::Replica;
-use crate::error::PartitionError;
-use crate::log::append::Clock;
-use crate::log::reset::ResetPoint;
-use crate::log::truncate::TruncationReason;
-use crate::types::{LeaderEpoch, Offset};
+use millrace_base::error::PartitionError;
+use millrace_storage::log::append::Clock;
+use millrace_storage::log::reset::ResetPoint;
+use millrace_storage::log::truncate::TruncationReason;
+use millrace_types::{LeaderEpoch, Offset};
 
 impl Replica {
     /// Whether the leader may lack committed records of this log.
@@ -29,7 +29,7 @@ impl Replica {
         }
     }
 
-    /// See [`crate::log::PartitionLog::truncate_to`].
+    /// See [`millrace_storage::log::PartitionLog::truncate_to`].
     pub async fn truncate_to(
         &self,
         to: Offset,
@@ -46,7 +46,7 @@ impl Replica {
         Ok(())
     }
 
-    /// See [`crate::log::PartitionLog::reset`].
+    /// See [`millrace_storage::log::PartitionLog::reset`].
     pub async fn reset_log(&self, to: ResetPoint) -> Result<(), PartitionError> {
         self.log.reset(to).await?;
         self.isr().clear();

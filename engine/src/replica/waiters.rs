@@ -1,7 +1,7 @@
 //! The requests that wait on a replica, which Kafka keeps in purgatories.
 
-use crate::rt::{Notify, OneSender};
-use crate::types::Offset;
+use millrace_rt::{Notify, OneSender};
+use millrace_types::Offset;
 use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::rc::{Rc, Weak};

@@ -2,15 +2,15 @@
 //!
 //! Clients that had unchecked access keep it as ordinary ACLs, which an operator can list, narrow and remove, and which a Deny ACL overrides.
 
-use crate::meta::access::change::{AccessChange, full_access, takes_administrator};
-use crate::meta::access::users::Keys;
-use crate::meta::access::{ANONYMOUS, ScramHash};
-use crate::meta::{ApplyError, Command, FeatureLevel, Image, MetaError};
-use crate::node_id::NodeId;
 use crate::peers::access::NodeAccess;
 use crate::peers::hello::Hello;
-use crate::rt;
 use crate::shard::Shard;
+use millrace_base::node_id::NodeId;
+use millrace_meta::access::change::{AccessChange, full_access, takes_administrator};
+use millrace_meta::access::users::Keys;
+use millrace_meta::access::{ANONYMOUS, ScramHash};
+use millrace_meta::{ApplyError, Command, FeatureLevel, Image, MetaError};
+use millrace_rt as rt;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 

@@ -1,17 +1,17 @@
 //! Reads and writes a partition from any node, through its leader. For the schema registry and for HTTP clients, which do not know
 //! the leaders.
 
-use crate::error::PartitionError;
-use crate::injected_bug::InjectedBug;
-use crate::node_id::NodeId;
 use crate::replica::{PendingAck, Replica};
-use crate::requests::{FetchItem, FetchOptions};
-use crate::rt::{self, Mono};
 use crate::services::partitions::{self, RecordTransaction, ScannedRecord};
 use crate::services::remote::{Blob, Rpc, RpcError};
 use crate::shard::Shard;
-use crate::types::{LeaderEpoch, Offset, PartitionId};
 use bytes::Bytes;
+use millrace_base::error::PartitionError;
+use millrace_base::injected_bug::InjectedBug;
+use millrace_base::node_id::NodeId;
+use millrace_rt::{self as rt, Mono};
+use millrace_storage::requests::{FetchItem, FetchOptions};
+use millrace_types::{LeaderEpoch, Offset, PartitionId};
 use serde::{Deserialize, Serialize};
 use std::cell::{Cell, RefCell};
 use std::future::Future;

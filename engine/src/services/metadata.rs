@@ -2,17 +2,17 @@
 //!
 //! Every shard of this node has applied a command before its proposer receives the outcome.
 
-use crate::meta::internal_topics::{InternalTopic, SCHEMAS_TOPIC};
-use crate::meta::operations::Operation;
-use crate::meta::planner::{self, Loads};
-use crate::meta::{
+use crate::shard::Shard;
+use millrace_base::node_id::NodeId;
+use millrace_meta::internal_topics::{InternalTopic, SCHEMAS_TOPIC};
+use millrace_meta::operations::Operation;
+use millrace_meta::planner::{self, Loads};
+use millrace_meta::{
     Command, FeatureLevel, MetaError, MetaHandle, Outcome, QuorumRole, producer_ids,
 };
-use crate::node_id::NodeId;
-use crate::requests::MetaProgress;
-use crate::rt::{self, ResourceShortage};
-use crate::shard::Shard;
-use crate::types::TopicId;
+use millrace_rt::{self as rt, ResourceShortage};
+use millrace_storage::requests::MetaProgress;
+use millrace_types::TopicId;
 use std::cell::{OnceCell, RefCell};
 use std::ops::Range;
 use std::rc::Rc;

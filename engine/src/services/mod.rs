@@ -28,13 +28,13 @@ pub mod transactions;
 pub mod upgrades;
 
 use crate::mirror::source::MirrorSource;
-use crate::rate_limits::RateLimits;
 use crate::shard::config::ShardConfig;
 use crate::shard::peer_board::PeerBoard;
 use crate::shard::service_states::ServiceStates;
 use crate::shard::tier_board::{ShardTier, TierBoard};
 use groups::GroupsState;
 use metadata::MetadataState;
+use millrace_storage::rate_limits::RateLimits;
 use operations::OperationsState;
 use partitions::{DiskSpaceBoard, PartitionsState, ProducerAdmission};
 use remote::RemoteState;

@@ -2,18 +2,18 @@
 //!
 //! The views never wait for replication, so they respond while the cluster is unhealthy.
 
-use crate::coord::{GroupCoordinator, GroupOverview};
-use crate::error::PartitionError;
-use crate::meta::delta::ImageDelta;
-use crate::node_id::NodeId;
 use crate::replica::Traffic;
-use crate::rt;
 use crate::services::coordinators::CoordinatorMachine;
 use crate::services::partitions::{self, RecordVisitor, ScanProgress};
 use crate::services::remote::Rpc;
 use crate::services::replication::cannot_serve;
 use crate::shard::Shard;
-use crate::types::{Offset, PartitionId};
+use millrace_base::error::PartitionError;
+use millrace_base::node_id::NodeId;
+use millrace_coord::{GroupCoordinator, GroupOverview};
+use millrace_meta::delta::ImageDelta;
+use millrace_rt as rt;
+use millrace_types::{Offset, PartitionId};
 use serde::{Deserialize, Serialize};
 use std::cell::RefCell;
 use std::future::Future;

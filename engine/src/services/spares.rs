@@ -4,17 +4,17 @@
 //! leader confirms that it has everything that the spare knows to be committed, and until the discard gate has verified that. A node
 //! that gets the replica back before then continues with its log.
 
-use crate::injected_bug::InjectedBug;
-use crate::log::reset::{ResetPoint, detach_directory};
-use crate::meta::delta::ImageDelta;
-use crate::node_id::NodeId;
 use crate::replica::{Replica, Role};
-use crate::rt::{self, Class};
 use crate::services::copies::{DiscardPermit, LeaderHistory, Lineage};
 use crate::services::partitions::remove_gradually;
 use crate::services::remote::Rpc;
 use crate::shard::Shard;
-use crate::types::{LeaderEpoch, Offset, PartitionId};
+use millrace_base::injected_bug::InjectedBug;
+use millrace_base::node_id::NodeId;
+use millrace_meta::delta::ImageDelta;
+use millrace_rt::{self as rt, Class};
+use millrace_storage::log::reset::{ResetPoint, detach_directory};
+use millrace_types::{LeaderEpoch, Offset, PartitionId};
 use serde::{Deserialize, Serialize};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};

@@ -3,14 +3,14 @@
 //! Every member is asked for its release before the command is proposed, because a node of an older
 //! release stops on that command even if it is rejected.
 
-use crate::meta::{ApplyError, FeatureLevel, Image, MetaError, limits, upgrade};
-use crate::node_id::NodeId;
 use crate::peers::access::{EXPOSED_PEER_PORT, IGNORED_ACLS, NodeAccess};
-use crate::rt;
 use crate::services::access::MemberHellos;
 use crate::services::remote::Rpc;
 use crate::shard::Shard;
-use crate::types::PartitionId;
+use millrace_base::node_id::NodeId;
+use millrace_meta::{ApplyError, FeatureLevel, Image, MetaError, limits, upgrade};
+use millrace_rt as rt;
+use millrace_types::PartitionId;
 use serde::{Deserialize, Serialize};
 use std::rc::Rc;
 use std::time::Duration;

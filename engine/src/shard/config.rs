@@ -2,15 +2,15 @@
 //!
 //! The parts never add up to more than the budget.
 
-use crate::coord::RESERVE_SHARE;
-use crate::data_dirs::{DataDirIndex, DataDirs};
-use crate::meta::config::Layers;
-use crate::meta::limits::DISK_RESERVE_BYTES;
-use crate::meta::{BrokerConfig, FeatureLevel, MetaError, Overrides};
-use crate::node_id::NodeId;
 use crate::peers::access::NodeAccess;
 use crate::peers::identity::PeerIdentity;
-use crate::types::limits::{
+use millrace_base::node_id::NodeId;
+use millrace_coord::RESERVE_SHARE;
+use millrace_meta::config::Layers;
+use millrace_meta::limits::DISK_RESERVE_BYTES;
+use millrace_meta::{BrokerConfig, FeatureLevel, MetaError, Overrides};
+use millrace_storage::data_dirs::{DataDirIndex, DataDirs};
+use millrace_types::limits::{
     COMMIT_BYTES, DISK_CHECK_BYTES_MIN, DISK_RESERVE_BYTES_DEFAULT, FILE_SYNCS_MAX,
     JOURNAL_FILE_BYTES, JOURNAL_FIRST_FILE_BYTES, OPEN_SEGMENTS_PER_SHARD_MAX,
     SMALL_REQUESTS_SHARE, WIDE_WINDOW_INFLATED_BYTES_MAX,

@@ -1,12 +1,12 @@
 //! The inputs and the result of a node's fitness assessment, shared by its shards and heartbeats.
 
-use crate::journal::FlushProgress;
-use crate::log::io_progress::SegmentActivity;
-use crate::meta::fitness::{ClusterFitness, FitnessReport, OUTLIER_FACTOR};
-use crate::meta::unreplicated::Unreplicated;
-use crate::meta::{Image, PartitionMeta};
-use crate::node_id::NodeId;
-use crate::rt::TcpStats;
+use millrace_base::node_id::NodeId;
+use millrace_meta::fitness::{ClusterFitness, FitnessReport, OUTLIER_FACTOR};
+use millrace_meta::unreplicated::Unreplicated;
+use millrace_meta::{Image, PartitionMeta};
+use millrace_rt::TcpStats;
+use millrace_storage::journal::FlushProgress;
+use millrace_storage::log::io_progress::SegmentActivity;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};

@@ -1,7 +1,7 @@
 //! Reports to the operator when a broker limit is near or hit: in the log, in metrics and in `/health`.
 
 use super::limits::Limit;
-use crate::rt::{self, Mono};
+use millrace_rt::{self as rt, Mono};
 use std::cell::Cell;
 use std::time::Duration;
 

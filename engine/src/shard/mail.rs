@@ -4,9 +4,9 @@
 //! its slot was reserved with the call. Every inbox is FIFO.
 
 use super::Shard;
-use crate::rt::{self, Class, InboxReceiver, InboxSender, OneReceiver, OneSender};
-use crate::types::limits::CROSS_SHARD_CALLS_MAX;
 use hashbrown::HashMap;
+use millrace_rt::{self as rt, Class, InboxReceiver, InboxSender, OneReceiver, OneSender};
+use millrace_types::limits::CROSS_SHARD_CALLS_MAX;
 use std::any::Any;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -307,7 +307,7 @@ mod tests {
     use super::*;
     use crate::api::{EngineConfig, Mailboxes};
     use crate::node;
-    use crate::rt::sim::{Sim, SimConfig};
+    use millrace_rt::sim::{Sim, SimConfig};
 
     #[test]
     fn grouped_replies_arrive_when_the_last_call_ends() {

@@ -1,8 +1,8 @@
 //! The monotonic counters of a shard.
 
 use super::Shard;
-use crate::error::PartitionError;
-use crate::log::read::ReadBatches;
+use millrace_base::error::PartitionError;
+use millrace_storage::log::read::ReadBatches;
 
 #[derive(Clone, Copy, Default, Debug)]
 pub struct Counters {

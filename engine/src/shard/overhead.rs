@@ -1,8 +1,8 @@
 //! Accounts for the memory that has no share of its own in a shard's budget. The record cache shrinks by that much.
 
 use super::config::ShardConfig;
-use crate::journal::Journal;
-use crate::rt::Notify;
+use millrace_rt::Notify;
+use millrace_storage::journal::Journal;
 use std::cell::Cell;
 use std::rc::Rc;
 

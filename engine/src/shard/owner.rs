@@ -1,13 +1,13 @@
 //! Which partitions a shard serves, and calls on the shard that serves a partition.
 
 use super::Shard;
-use crate::meta::{PartitionMeta, Topic};
-use crate::node_id::NodeId;
-use crate::types::PartitionId;
+use millrace_base::node_id::NodeId;
+use millrace_meta::{PartitionMeta, Topic};
+use millrace_types::PartitionId;
 use std::future::Future;
 use std::rc::Rc;
 
-pub use crate::types::owner::{first_shard_for, shard_from_first, shard_of};
+pub use millrace_types::owner::{first_shard_for, shard_from_first, shard_of};
 
 impl Shard {
     /// The shard that serves a partition.
@@ -80,7 +80,7 @@ impl Shard {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::TopicId;
+    use millrace_types::TopicId;
 
     #[test]
     fn mapping_is_stable_across_releases() {

@@ -2,12 +2,12 @@
 
 use super::Shard;
 use super::fitness_board::FitnessBoard;
-use crate::injected_bug::InjectedBug;
-use crate::meta::controller::{NodeStatus, SESSION_MS};
-use crate::meta::{StaticRetention, TopicConfig};
-use crate::node_id::NodeId;
 use crate::replica::Replica;
-use crate::rt::{self, Mono};
+use millrace_base::injected_bug::InjectedBug;
+use millrace_base::node_id::NodeId;
+use millrace_meta::controller::{NodeStatus, SESSION_MS};
+use millrace_meta::{StaticRetention, TopicConfig};
+use millrace_rt::{self as rt, Mono};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -252,7 +252,7 @@ impl Shard {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::rt::sim::{Sim, SimConfig};
+    use millrace_rt::sim::{Sim, SimConfig};
 
     const HOUR_MS: i64 = 3_600_000;
 

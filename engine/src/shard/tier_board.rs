@@ -2,9 +2,9 @@
 
 use super::Shard;
 use super::config::ShardConfig;
-use crate::tier::TierOptions;
-use crate::tier::bucket::Bucket;
-use crate::types::{Offset, PartitionId};
+use millrace_tier::TierOptions;
+use millrace_tier::bucket::Bucket;
+use millrace_types::{Offset, PartitionId};
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::panic::RefUnwindSafe;

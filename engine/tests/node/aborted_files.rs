@@ -3,11 +3,12 @@
 use crate::node::{self, Batch};
 use crate::salvage;
 use crate::transactions::{NODE, TOPIC, committed, end, init, is_over, write};
-use millrace_engine::api::meta::{Command, ConfigEdit, FeatureLevel};
-use millrace_engine::api::{Broker, Capacity, Limit, ShrunkCapacities};
-use millrace_engine::rt;
-use millrace_engine::rt::sim::{CrashPolicy, Sim, SimConfig};
-use millrace_engine::types::PartitionId;
+use millrace_base::capacity::{Capacity, ShrunkCapacities};
+use millrace_engine::api::{Broker, Limit};
+use millrace_meta::{Command, ConfigEdit, FeatureLevel};
+use millrace_rt as rt;
+use millrace_rt::sim::{CrashPolicy, Sim, SimConfig};
+use millrace_types::PartitionId;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 

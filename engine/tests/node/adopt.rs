@@ -3,13 +3,14 @@
 //! Adoption is all or nothing: nothing is served until an attempt completes, and then every record keeps its offset.
 
 use crate::node::{self, Batch, config, damaged_files, start_shards, try_start, verify};
-use millrace_engine::api::{Broker, FetchItem, FetchOptions, Fetched, OffsetSpec};
+use millrace_engine::api::Broker;
 use millrace_engine::offline::adopt::{AdoptError, Options, Report, adopt};
-use millrace_engine::records::key_values::{self, KeyValue};
-use millrace_engine::records::{build, control, stamp};
-use millrace_engine::rt;
-use millrace_engine::rt::sim::{CrashPolicy, Sim, SimConfig};
-use millrace_engine::types::{LeaderEpoch, Offset, PartitionId, Producer, ProducerEpoch, TopicId};
+use millrace_records::key_values::{self, KeyValue};
+use millrace_records::{build, control, stamp};
+use millrace_rt as rt;
+use millrace_rt::sim::{CrashPolicy, Sim, SimConfig};
+use millrace_storage::requests::{FetchItem, FetchOptions, Fetched, OffsetSpec};
+use millrace_types::{LeaderEpoch, Offset, PartitionId, Producer, ProducerEpoch, TopicId};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 

@@ -3,10 +3,10 @@
 use crate::adopt::{self, TOPIC, metadata_batch, partition_record, take_in, topic_record};
 use crate::node::{self, Batch, start_shards};
 use millrace_engine::offline::adopt::{AdoptError, Options, Report};
-use millrace_engine::records::stamp;
-use millrace_engine::rt;
-use millrace_engine::rt::sim::{Sim, SimConfig};
-use millrace_engine::types::{LeaderEpoch, Offset, PartitionId, TopicId};
+use millrace_records::stamp;
+use millrace_rt as rt;
+use millrace_rt::sim::{Sim, SimConfig};
+use millrace_types::{LeaderEpoch, Offset, PartitionId, TopicId};
 use std::path::Path;
 
 const PAYMENTS: TopicId = TopicId([4; 16]);

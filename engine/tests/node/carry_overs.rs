@@ -1,12 +1,14 @@
 //! Tests of which carry-over in a journal restores the last block of a segment. `verify` must agree with the next startup.
 
 use crate::node::{Batch, append, create_topic, damaged_files, fetch, start, verify};
-use millrace_engine::offline::formats::{
-    CarryOver, Checkpoint, CommitHeader, EntryHeader, EntryKind, HEADER_BYTES, Manifest, body_crc,
-};
 use millrace_engine::offline::inspect::{Finding, Level};
-use millrace_engine::rt::sim::{CrashPolicy, Sim, SimConfig};
-use millrace_engine::types::{JournalSequence, LeaderEpoch, Offset, PartitionId, TopicId};
+use millrace_rt::sim::{CrashPolicy, Sim, SimConfig};
+use millrace_storage::checkpoint::Checkpoint;
+use millrace_storage::journal::entry::{
+    CarryOver, CommitHeader, EntryHeader, EntryKind, HEADER_BYTES, body_crc,
+};
+use millrace_storage::manifest::Manifest;
+use millrace_types::{JournalSequence, LeaderEpoch, Offset, PartitionId, TopicId};
 use std::path::{Path, PathBuf};
 
 const TOPIC: TopicId = TopicId([4; 16]);

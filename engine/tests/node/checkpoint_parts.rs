@@ -2,12 +2,13 @@
 
 use crate::node::{self, Batch};
 use crate::salvage;
-use millrace_engine::api::meta::FeatureLevel;
-use millrace_engine::api::{Broker, Capacity, EngineConfig, SmallParts};
-use millrace_engine::offline::formats::Checkpoint;
-use millrace_engine::rt;
-use millrace_engine::rt::sim::{CrashPolicy, Sim, SimConfig};
-use millrace_engine::types::{PartitionId, TopicId};
+use millrace_base::capacity::Capacity;
+use millrace_engine::api::{Broker, EngineConfig, SmallParts};
+use millrace_meta::FeatureLevel;
+use millrace_rt as rt;
+use millrace_rt::sim::{CrashPolicy, Sim, SimConfig};
+use millrace_storage::checkpoint::Checkpoint;
+use millrace_types::{PartitionId, TopicId};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 

@@ -2,11 +2,11 @@
 
 use crate::node;
 use millrace_engine::api::Broker;
-use millrace_engine::api::meta::{Command, ConfigEdit};
-use millrace_engine::records::build;
-use millrace_engine::rt;
-use millrace_engine::rt::sim::{Sim, SimConfig};
-use millrace_engine::types::{PartitionId, TopicId};
+use millrace_meta::{Command, ConfigEdit};
+use millrace_records::build;
+use millrace_rt as rt;
+use millrace_rt::sim::{Sim, SimConfig};
+use millrace_types::{PartitionId, TopicId};
 use std::collections::BTreeSet;
 use std::time::Duration;
 

@@ -4,9 +4,9 @@
 
 use crate::node::{Batch, append, create_topic, fetch, read, start};
 use millrace_engine::api::Broker;
-use millrace_engine::rt;
-use millrace_engine::rt::sim::{CrashPolicy, Sim, SimConfig};
-use millrace_engine::types::{LeaderEpoch, Offset, PartitionId, TopicId};
+use millrace_rt as rt;
+use millrace_rt::sim::{CrashPolicy, Sim, SimConfig};
+use millrace_types::{LeaderEpoch, Offset, PartitionId, TopicId};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 

@@ -2,9 +2,9 @@
 
 use crate::node::{self, Batch, close, try_start};
 use millrace_engine::api::EngineConfig;
-use millrace_engine::api::meta::FeatureLevel;
-use millrace_engine::rt::sim::{CrashPolicy, Sim, SimConfig};
-use millrace_engine::types::{PartitionId, TopicId};
+use millrace_meta::FeatureLevel;
+use millrace_rt::sim::{CrashPolicy, Sim, SimConfig};
+use millrace_types::{PartitionId, TopicId};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
@@ -187,7 +187,7 @@ fn duplicate_partition_is_resolved_by_topic_id_or_rejected() {
     assert_eq!(run(&sim, config(TWO), Stop::Clean), Ok([0, 0]));
     write_files(&sim, "/data/topics/t-0", &files_in(&sim, "/b/topics/t-0"));
     assert_refused(&sim, config(TWO), "hold the same partition");
-    sim.block_on(millrace_engine::rt::fs::rename(
+    sim.block_on(millrace_rt::fs::rename(
         Path::new("/data/topics/t-0"),
         Path::new("/outdated"),
     ))

@@ -4,10 +4,10 @@
 
 use crate::node::{self, Batch, damaged_files, verify};
 use millrace_engine::api::Broker;
-use millrace_engine::api::meta::Command;
-use millrace_engine::rt;
-use millrace_engine::rt::sim::{CrashPolicy, Sim, SimConfig};
-use millrace_engine::types::{Offset, PartitionId, TopicId};
+use millrace_meta::Command;
+use millrace_rt as rt;
+use millrace_rt::sim::{CrashPolicy, Sim, SimConfig};
+use millrace_types::{Offset, PartitionId, TopicId};
 use std::cell::Cell;
 use std::path::PathBuf;
 use std::rc::Rc;

@@ -1,13 +1,13 @@
 //! Tests of the disk space, segment pools, write-through and flushes of a node with two data directories.
 
 use crate::node::{self, Batch, close, create_topic, create_topic_with, start_with, try_start};
-use millrace_engine::api::meta::limits::DISK_RESERVE_BYTES;
-use millrace_engine::api::{
-    Acks, AppendItem, Broker, EngineConfig, OnFatal, PartitionError, SmallParts,
-};
-use millrace_engine::rt;
-use millrace_engine::rt::sim::{CrashPolicy, Sim, SimConfig};
-use millrace_engine::types::{Offset, PartitionId, TopicId};
+use millrace_base::error::PartitionError;
+use millrace_engine::api::{Broker, EngineConfig, OnFatal, SmallParts};
+use millrace_meta::limits::DISK_RESERVE_BYTES;
+use millrace_rt as rt;
+use millrace_rt::sim::{CrashPolicy, Sim, SimConfig};
+use millrace_storage::requests::{Acks, AppendItem};
+use millrace_types::{Offset, PartitionId, TopicId};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 

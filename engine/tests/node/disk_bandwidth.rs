@@ -2,9 +2,9 @@
 
 use crate::node::{self, Batch};
 use millrace_engine::api::{Broker, EngineConfig};
-use millrace_engine::rt;
-use millrace_engine::rt::sim::{CrashPolicy, DeviceLimits, Sim, SimConfig, Unsynced};
-use millrace_engine::types::{Offset, PartitionId, TopicId};
+use millrace_rt as rt;
+use millrace_rt::sim::{CrashPolicy, DeviceLimits, Sim, SimConfig, Unsynced};
+use millrace_types::{Offset, PartitionId, TopicId};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::path::Path;

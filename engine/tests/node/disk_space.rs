@@ -5,14 +5,13 @@
 
 use crate::node::{self, Batch, close, create_topic_with, start_with, try_start};
 use bytes::Bytes;
-use millrace_engine::api::{
-    Acks, AppendItem, AppendResult, Broker, EngineConfig, FetchItem, FetchOptions, OnFatal,
-    PartitionError,
-};
-use millrace_engine::records::BatchHeader;
-use millrace_engine::rt::sim::{CrashPolicy, FaultOn, Sim, SimConfig};
-use millrace_engine::rt::{self, Class};
-use millrace_engine::types::{LeaderEpoch, Offset, PartitionId, TopicId};
+use millrace_base::error::PartitionError;
+use millrace_engine::api::{Broker, EngineConfig, OnFatal};
+use millrace_records::BatchHeader;
+use millrace_rt::sim::{CrashPolicy, FaultOn, Sim, SimConfig};
+use millrace_rt::{self as rt, Class};
+use millrace_storage::requests::{Acks, AppendItem, AppendResult, FetchItem, FetchOptions};
+use millrace_types::{LeaderEpoch, Offset, PartitionId, TopicId};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;

@@ -2,10 +2,10 @@
 
 use crate::node::{self, Batch, close, create_topic_with, start_with};
 use millrace_engine::api::{Broker, EngineConfig, OnFatal, SmallParts};
-use millrace_engine::records::build;
-use millrace_engine::rt;
-use millrace_engine::rt::sim::{CrashPolicy, Sim, SimConfig};
-use millrace_engine::types::{PartitionId, TopicId};
+use millrace_records::build;
+use millrace_rt as rt;
+use millrace_rt::sim::{CrashPolicy, Sim, SimConfig};
+use millrace_types::{PartitionId, TopicId};
 use std::path::Path;
 use std::time::Duration;
 

@@ -2,13 +2,14 @@
 
 use crate::captured_log::lines_with;
 use crate::node::{self, Batch, append, create_topic_with, damaged_files, start_with};
-use millrace_engine::api::meta::{Command, ConfigEdit};
-use millrace_engine::api::{Broker, EngineConfig, OffsetSpec};
+use millrace_engine::api::{Broker, EngineConfig};
 use millrace_engine::offline::inspect::{self, Directories};
-use millrace_engine::records::build;
-use millrace_engine::rt::sim::{CrashPolicy, Sim, SimConfig};
-use millrace_engine::rt::{self, ResourceShortage};
-use millrace_engine::types::{LeaderEpoch, Offset, PartitionId, TopicId};
+use millrace_meta::{Command, ConfigEdit};
+use millrace_records::build;
+use millrace_rt::sim::{CrashPolicy, Sim, SimConfig};
+use millrace_rt::{self as rt, ResourceShortage};
+use millrace_storage::requests::OffsetSpec;
+use millrace_types::{LeaderEpoch, Offset, PartitionId, TopicId};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 

@@ -2,10 +2,10 @@
 
 use crate::node::{self, Batch, append, create_topic_with, damaged_files, start_with, verify};
 use millrace_engine::api::Broker;
-use millrace_engine::api::meta::Command;
-use millrace_engine::rt;
-use millrace_engine::rt::sim::{CrashPolicy, Sim, SimConfig};
-use millrace_engine::types::{Offset, PartitionId, TopicId};
+use millrace_meta::Command;
+use millrace_rt as rt;
+use millrace_rt::sim::{CrashPolicy, Sim, SimConfig};
+use millrace_types::{Offset, PartitionId, TopicId};
 use std::path::PathBuf;
 use std::time::Duration;
 

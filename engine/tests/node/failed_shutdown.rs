@@ -3,10 +3,10 @@
 use crate::captured_log::lines_with;
 use crate::node::{self, Batch};
 use millrace_engine::api::Broker;
-use millrace_engine::rt;
-use millrace_engine::rt::sim::{CrashPolicy, FaultOn, Sim, SimConfig};
-use millrace_engine::types::limits::JOURNAL_FIRST_FILE_BYTES;
-use millrace_engine::types::{PartitionId, TopicId};
+use millrace_rt as rt;
+use millrace_rt::sim::{CrashPolicy, FaultOn, Sim, SimConfig};
+use millrace_types::limits::JOURNAL_FIRST_FILE_BYTES;
+use millrace_types::{PartitionId, TopicId};
 use std::path::Path;
 use std::time::Duration;
 

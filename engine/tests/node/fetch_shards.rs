@@ -1,10 +1,12 @@
 //! Tests of fetches that span shards. Neither the response nor the cost per record may depend on the number of shards.
 
 use crate::node::{self, Batch, append, create_topic, create_topic_with};
-use millrace_engine::api::{Broker, FetchItem, FetchOptions, FetchWatch, Fetched, PartitionError};
-use millrace_engine::rt::sim::{CrashPolicy, Sim, SimConfig};
-use millrace_engine::rt::{self, Class};
-use millrace_engine::types::{LeaderEpoch, Offset, PartitionId, TopicId};
+use millrace_base::error::PartitionError;
+use millrace_engine::api::{Broker, FetchWatch};
+use millrace_rt::sim::{CrashPolicy, Sim, SimConfig};
+use millrace_rt::{self as rt, Class};
+use millrace_storage::requests::{FetchItem, FetchOptions, Fetched};
+use millrace_types::{LeaderEpoch, Offset, PartitionId, TopicId};
 use std::time::Duration;
 
 const TOPIC: TopicId = TopicId([9; 16]);

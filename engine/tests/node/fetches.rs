@@ -3,12 +3,13 @@
 //! Holding a response models a stalled consumer. Responses in memory must never exceed 1.5 times the budget.
 
 use crate::node::{self, Batch, append, create_topic, create_topic_with, start};
-use millrace_engine::api::{
-    Broker, Capacity, FetchItem, FetchOptions, Fetched, OffsetSpec, PartitionError,
-};
-use millrace_engine::rt::sim::{CrashPolicy, Sim, SimConfig};
-use millrace_engine::rt::{self, Class, Joined};
-use millrace_engine::types::{LeaderEpoch, Offset, PartitionId, TopicId};
+use millrace_base::capacity::Capacity;
+use millrace_base::error::PartitionError;
+use millrace_engine::api::Broker;
+use millrace_rt::sim::{CrashPolicy, Sim, SimConfig};
+use millrace_rt::{self as rt, Class, Joined};
+use millrace_storage::requests::{FetchItem, FetchOptions, Fetched, OffsetSpec};
+use millrace_types::{LeaderEpoch, Offset, PartitionId, TopicId};
 use std::time::Duration;
 
 const ID: PartitionId = PartitionId::new(TopicId([4; 16]), 0);

@@ -3,14 +3,14 @@
 //! No record may be lost silently, `verify` has to name the file, and its advice has to bring back all records that have an intact copy.
 
 use crate::node::{self, Batch, append, close, create_topic, try_start};
-use millrace_engine::api::meta::{Command, ConfigEdit};
 use millrace_engine::api::{Broker, EngineConfig};
 use millrace_engine::offline::inspect::repair::{Consent, repair};
 use millrace_engine::offline::inspect::{Directories, Finding, Level, verify};
-use millrace_engine::records::{BatchHeader, build};
-use millrace_engine::rt;
-use millrace_engine::rt::sim::{CrashPolicy, Sim, SimConfig};
-use millrace_engine::types::{PartitionId, TopicId};
+use millrace_meta::{Command, ConfigEdit};
+use millrace_records::{BatchHeader, build};
+use millrace_rt as rt;
+use millrace_rt::sim::{CrashPolicy, Sim, SimConfig};
+use millrace_types::{PartitionId, TopicId};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;

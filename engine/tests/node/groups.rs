@@ -4,15 +4,17 @@
 
 use crate::node::{self, KEEP_ALL, Setup, Topic};
 use bytes::Bytes;
-use millrace_engine::api::coord::{
-    CommitOffsets, FetchOffsets, GROUP_TOPIC, GroupError, GroupMemberIdentity, GroupState,
-    JoinGroup, OffsetToCommit, SyncGroup,
+use millrace_coord::GROUP_TOPIC;
+use millrace_coord::classic::{GroupState, JoinGroup, SyncGroup};
+use millrace_coord::types::{
+    CommitOffsets, FetchOffsets, GroupError, GroupMemberIdentity, OffsetToCommit,
 };
-use millrace_engine::api::meta::Command;
-use millrace_engine::api::{Broker, EngineConfig, OffsetSpec, SmallParts};
-use millrace_engine::rt::sim::{CrashPolicy, Sim, SimConfig};
-use millrace_engine::rt::{self, Class};
-use millrace_engine::types::{LeaderEpoch, Offset, PartitionId, TopicId};
+use millrace_engine::api::{Broker, EngineConfig, SmallParts};
+use millrace_meta::Command;
+use millrace_rt::sim::{CrashPolicy, Sim, SimConfig};
+use millrace_rt::{self as rt, Class};
+use millrace_storage::requests::OffsetSpec;
+use millrace_types::{LeaderEpoch, Offset, PartitionId, TopicId};
 use std::time::Duration;
 
 const GROUPS: TopicId = TopicId([7; 16]);
@@ -264,7 +266,7 @@ fn old_offset_commits_are_discarded_and_live_state_is_kept() {
             assert_eq!(committed(broker, "busy").await, 99);
             let described = broker.groups.describe("still".into()).await.unwrap();
             assert_eq!(described.members[0].assignment, &b"mine"[..]);
-            let index = millrace_engine::api::coord::partition_of("busy", 50);
+            let index = millrace_coord::partition_of("busy", 50);
             let id = PartitionId::new(GROUPS, index);
             let first = broker
                 .partitions

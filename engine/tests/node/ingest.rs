@@ -1,11 +1,12 @@
 //! Tests of produce workloads that reach a limit: many producers, connections, batches and segments.
 
 use crate::node::{self, Batch, append, create_topic, create_topic_with};
-use millrace_engine::api::meta::FeatureLevel;
-use millrace_engine::api::{Acks, AppendItem, Broker, Limit, OverheadKind};
-use millrace_engine::rt;
-use millrace_engine::rt::sim::{CrashPolicy, Sim, SimConfig};
-use millrace_engine::types::{PartitionId, TopicId};
+use millrace_engine::api::{Broker, Limit, OverheadKind};
+use millrace_meta::FeatureLevel;
+use millrace_rt as rt;
+use millrace_rt::sim::{CrashPolicy, Sim, SimConfig};
+use millrace_storage::requests::{Acks, AppendItem};
+use millrace_types::{PartitionId, TopicId};
 use std::time::Duration;
 
 const TOPIC: TopicId = TopicId([8; 16]);

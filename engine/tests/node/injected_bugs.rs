@@ -1,6 +1,6 @@
 //! Helpers that run a test with an injected bug.
 
-use millrace_engine::api::InjectedBug;
+use millrace_base::injected_bug::InjectedBug;
 
 /// Runs `test` with and without `bug`, and asserts that only the bug makes it fail.
 pub fn assert_detects(bug: InjectedBug, test: impl Fn() -> Result<(), String>) {

@@ -4,16 +4,16 @@
 
 use crate::node::{self, Batch, append, config, damaged_files, read, start, verify};
 use millrace_engine::api::Broker;
-use millrace_engine::offline::formats::Checkpoint;
 use millrace_engine::offline::inspect::dump::{Item, dump};
 use millrace_engine::offline::inspect::repair::{
     AcceptLoss, Consent, RepairError, Repaired, repair,
 };
 use millrace_engine::offline::inspect::{Directories, Finding, Level, Subject};
-use millrace_engine::records::build;
-use millrace_engine::rt;
-use millrace_engine::rt::sim::{CrashPolicy, Sim, SimConfig};
-use millrace_engine::types::{Offset, PartitionId, TopicId};
+use millrace_records::build;
+use millrace_rt as rt;
+use millrace_rt::sim::{CrashPolicy, Sim, SimConfig};
+use millrace_storage::checkpoint::Checkpoint;
+use millrace_types::{Offset, PartitionId, TopicId};
 use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::time::Duration;

@@ -7,9 +7,9 @@ use millrace_engine::offline::inspect::repair::{
     AcceptLoss, Consent, RepairError, Repaired, repair,
 };
 use millrace_engine::offline::inspect::{self, Directories, Level, Subject};
-use millrace_engine::rt;
-use millrace_engine::rt::sim::{CrashPolicy, Sim, SimConfig};
-use millrace_engine::types::{Offset, PartitionId, TopicId};
+use millrace_rt as rt;
+use millrace_rt::sim::{CrashPolicy, Sim, SimConfig};
+use millrace_types::{Offset, PartitionId, TopicId};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 

@@ -3,10 +3,11 @@
 //! A partition is served in full only if it provably lost nothing, and `verify` must agree with the next startup.
 
 use crate::node::{self, Batch, append, create_topic, fetch, read, start, verify};
-use millrace_engine::api::{Broker, OffsetSpec};
+use millrace_engine::api::Broker;
 use millrace_engine::offline::inspect::{Finding, Subject};
-use millrace_engine::rt::sim::{CrashPolicy, Sim, SimConfig};
-use millrace_engine::types::{LeaderEpoch, Offset, PartitionId, TopicId};
+use millrace_rt::sim::{CrashPolicy, Sim, SimConfig};
+use millrace_storage::requests::OffsetSpec;
+use millrace_types::{LeaderEpoch, Offset, PartitionId, TopicId};
 use std::path::Path;
 
 const TOPIC: TopicId = TopicId([6; 16]);

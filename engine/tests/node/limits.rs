@@ -2,13 +2,14 @@
 
 use crate::captured_log::lines_with;
 use crate::node::{self, KEEP_ALL, Setup, Topic};
-use millrace_engine::api::meta::access::{Acl, Operation, Pattern, Resource};
-use millrace_engine::api::meta::{Command, FeatureLevel};
-use millrace_engine::api::txn::{InitProducer, TXN_TOPIC, TxnError};
+use millrace_coord::txn::TXN_TOPIC;
+use millrace_coord::txn::types::{InitProducer, TxnError};
 use millrace_engine::api::{Broker, Limit, LimitScope, LimitStatus};
-use millrace_engine::rt;
-use millrace_engine::rt::sim::{CrashPolicy, Sim, SimConfig};
-use millrace_engine::types::TopicId;
+use millrace_meta::access::{Acl, Operation, Pattern, Resource};
+use millrace_meta::{Command, FeatureLevel};
+use millrace_rt as rt;
+use millrace_rt::sim::{CrashPolicy, Sim, SimConfig};
+use millrace_types::TopicId;
 use std::time::Duration;
 
 const MEASUREMENT: Duration = Duration::from_secs(6);

@@ -3,10 +3,11 @@
 //! Startup must fail without changing journals or checkpoints, so that restoring the right file recovers everything.
 
 use crate::node::{self, Batch, config, start_shards, try_start};
-use millrace_engine::api::{Broker, OffsetSpec};
-use millrace_engine::rt::sim::{CrashPolicy, Sim, SimConfig};
-use millrace_engine::rt::{self, Class};
-use millrace_engine::types::{LeaderEpoch, PartitionId, TopicId};
+use millrace_engine::api::Broker;
+use millrace_rt::sim::{CrashPolicy, Sim, SimConfig};
+use millrace_rt::{self as rt, Class};
+use millrace_storage::requests::OffsetSpec;
+use millrace_types::{LeaderEpoch, PartitionId, TopicId};
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

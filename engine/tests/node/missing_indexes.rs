@@ -3,9 +3,9 @@
 use crate::captured_log::lines_with;
 use crate::node::{self, Batch};
 use millrace_engine::api::Broker;
-use millrace_engine::rt;
-use millrace_engine::rt::sim::{CrashPolicy, FaultOn, Sim, SimConfig};
-use millrace_engine::types::{PartitionId, TopicId};
+use millrace_rt as rt;
+use millrace_rt::sim::{CrashPolicy, FaultOn, Sim, SimConfig};
+use millrace_types::{PartitionId, TopicId};
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::path::PathBuf;

@@ -2,8 +2,9 @@
 
 use crate::node::{self, Batch, Setup, Topic};
 use millrace_engine::api::{Broker, ScannedRecord, Traffic};
-use millrace_engine::rt::{self, sim::Sim, sim::SimConfig};
-use millrace_engine::types::{Offset, PartitionId, TopicId};
+use millrace_rt as rt;
+use millrace_rt::sim::{Sim, SimConfig};
+use millrace_types::{Offset, PartitionId, TopicId};
 use std::ops::ControlFlow;
 
 const ID: PartitionId = PartitionId {

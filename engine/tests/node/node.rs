@@ -1,14 +1,13 @@
 //! Helpers that start a simulated node, create topics, append, fetch and verify. Fetches check the CRC of every batch.
 
 use bytes::Bytes;
-use millrace_engine::api::meta::{Command, Overrides};
-use millrace_engine::api::{
-    Acks, AppendItem, Broker, EngineConfig, FetchItem, FetchOptions, Mailboxes,
-};
+use millrace_engine::api::{Broker, EngineConfig, Mailboxes};
 use millrace_engine::offline::inspect::{self, Directories, Finding, Level, Summary};
-use millrace_engine::records::{BatchHeader, build};
-use millrace_engine::rt;
-use millrace_engine::types::{LeaderEpoch, Offset, PartitionId, TopicId};
+use millrace_meta::{Command, Overrides};
+use millrace_records::{BatchHeader, build};
+use millrace_rt as rt;
+use millrace_storage::requests::{Acks, AppendItem, FetchItem, FetchOptions};
+use millrace_types::{LeaderEpoch, Offset, PartitionId, TopicId};
 use std::path::PathBuf;
 use std::time::Duration;
 

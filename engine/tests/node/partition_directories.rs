@@ -4,11 +4,11 @@
 
 use crate::node::{self, Batch, damaged_files, verify};
 use millrace_engine::api::Broker;
-use millrace_engine::api::meta::Command;
 use millrace_engine::offline::inspect::{Finding, Level};
-use millrace_engine::rt;
-use millrace_engine::rt::sim::{CrashPolicy, FaultOn, Sim, SimConfig};
-use millrace_engine::types::{PartitionId, TopicId};
+use millrace_meta::Command;
+use millrace_rt as rt;
+use millrace_rt::sim::{CrashPolicy, FaultOn, Sim, SimConfig};
+use millrace_types::{PartitionId, TopicId};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 

@@ -3,9 +3,9 @@
 use crate::node::{self, Batch};
 use futures_lite::future::{poll_once, zip};
 use millrace_engine::api::{Broker, EngineConfig};
-use millrace_engine::rt;
-use millrace_engine::rt::sim::{CrashPolicy, DeviceLimits, Sim, SimConfig};
-use millrace_engine::types::{PartitionId, TopicId};
+use millrace_rt as rt;
+use millrace_rt::sim::{CrashPolicy, DeviceLimits, Sim, SimConfig};
+use millrace_types::{PartitionId, TopicId};
 use std::collections::VecDeque;
 use std::path::Path;
 use std::time::Duration;

@@ -5,14 +5,14 @@
 
 use crate::node::{self, KEEP_ALL, Setup, Topic};
 use bytes::Bytes;
-use millrace_engine::api::coord::{
-    ConsumerHeartbeat, GROUP_TOPIC, GroupError, GroupMemberIdentity, JoinGroup, LeavingMember,
-    MemberUser, SyncGroup,
-};
+use millrace_coord::GROUP_TOPIC;
+use millrace_coord::classic::{JoinGroup, LeavingMember, SyncGroup};
+use millrace_coord::consumer::{ConsumerHeartbeat, MemberUser};
+use millrace_coord::types::{GroupError, GroupMemberIdentity};
 use millrace_engine::api::{Broker, EngineConfig};
-use millrace_engine::rt::sim::{Sim, SimConfig};
-use millrace_engine::rt::{self, Class};
-use millrace_engine::types::TopicId;
+use millrace_rt::sim::{Sim, SimConfig};
+use millrace_rt::{self as rt, Class};
+use millrace_types::TopicId;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::rc::Rc;

@@ -2,15 +2,16 @@
 
 use crate::injected_bugs::assert_detects;
 use crate::node::{self, Batch, append, create_topic_with, start_with};
-use millrace_engine::api::meta::{Command, ConfigEdit};
+use millrace_base::error::PartitionError;
+use millrace_base::injected_bug::InjectedBug;
 use millrace_engine::api::owner::shard_of;
-use millrace_engine::api::{
-    AlterLogDirError, Broker, EngineConfig, InjectedBug, PartitionError, ReplicaUsage, SmallParts,
-};
-use millrace_engine::records::build;
-use millrace_engine::rt::sim::{CrashPolicy, Sim, SimConfig};
-use millrace_engine::rt::{self, Class};
-use millrace_engine::types::{Offset, PartitionId, TopicId};
+use millrace_engine::api::{Broker, EngineConfig, SmallParts};
+use millrace_meta::{Command, ConfigEdit};
+use millrace_records::build;
+use millrace_rt::sim::{CrashPolicy, Sim, SimConfig};
+use millrace_rt::{self as rt, Class};
+use millrace_storage::requests::{AlterLogDirError, ReplicaUsage};
+use millrace_types::{Offset, PartitionId, TopicId};
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;

@@ -1,10 +1,11 @@
 //! Tests that the cost of a restart does not grow with the size of the active segments, and that a shutdown is clean.
 
 use crate::node::{self, Batch};
-use millrace_engine::api::{Broker, OffsetSpec, OverheadKind};
-use millrace_engine::rt;
-use millrace_engine::rt::sim::{CrashPolicy, Sim, SimConfig};
-use millrace_engine::types::{LeaderEpoch, PartitionId, TopicId};
+use millrace_engine::api::{Broker, OverheadKind};
+use millrace_rt as rt;
+use millrace_rt::sim::{CrashPolicy, Sim, SimConfig};
+use millrace_storage::requests::OffsetSpec;
+use millrace_types::{LeaderEpoch, PartitionId, TopicId};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 

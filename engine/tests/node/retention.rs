@@ -3,12 +3,14 @@
 use crate::adopt;
 use crate::captured_log::lines_with;
 use crate::node::{self, Batch, append, create_topic_with, start_with};
-use millrace_engine::api::meta::{Command, ConfigEdit};
-use millrace_engine::api::{Broker, EngineConfig, OffsetSpec, PartitionError};
-use millrace_engine::records::{build, stamp};
-use millrace_engine::rt;
-use millrace_engine::rt::sim::{CrashPolicy, Sim, SimConfig};
-use millrace_engine::types::{LeaderEpoch, Offset, PartitionId, TopicId};
+use millrace_base::error::PartitionError;
+use millrace_engine::api::{Broker, EngineConfig};
+use millrace_meta::{Command, ConfigEdit};
+use millrace_records::{build, stamp};
+use millrace_rt as rt;
+use millrace_rt::sim::{CrashPolicy, Sim, SimConfig};
+use millrace_storage::requests::OffsetSpec;
+use millrace_types::{LeaderEpoch, Offset, PartitionId, TopicId};
 use std::path::Path;
 use std::time::Duration;
 

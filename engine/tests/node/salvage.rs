@@ -2,12 +2,14 @@
 
 use crate::node::{Batch, append, create_topic, damaged_files, fetch, read, start, verify};
 use millrace_engine::api::Broker;
-use millrace_engine::offline::formats::{Checkpoint, UnsavedChecksums, block_checksum};
 use millrace_engine::offline::inspect::Directories;
 use millrace_engine::offline::inspect::repair::{Consent, Repaired, repair};
-use millrace_engine::rt;
-use millrace_engine::rt::sim::{CrashPolicy, Sim, SimConfig};
-use millrace_engine::types::{Offset, PartitionId, TopicId};
+use millrace_rt as rt;
+use millrace_rt::sim::{CrashPolicy, Sim, SimConfig};
+use millrace_storage::checkpoint::Checkpoint;
+use millrace_storage::log::checksums::block_checksum;
+use millrace_storage::log::segment::UnsavedChecksums;
+use millrace_types::{Offset, PartitionId, TopicId};
 use std::path::Path;
 use std::time::Duration;
 

@@ -4,13 +4,14 @@ use crate::node::{self, Batch, append, close, damaged_files, read, start, try_st
 use crate::salvage::{
     CHECKPOINT, SEGMENT, drop_corrupt, filled, offsets_after_append, partition, stop,
 };
-use millrace_engine::api::{Broker, OffsetSpec};
+use millrace_engine::api::Broker;
 use millrace_engine::offline::inspect::dump::{Item, dump};
 use millrace_engine::offline::inspect::repair::{AcceptLoss, Consent, Repaired, repair};
 use millrace_engine::offline::inspect::{Directories, Subject};
-use millrace_engine::rt;
-use millrace_engine::rt::sim::{CrashPolicy, FaultOn, Sim, SimConfig};
-use millrace_engine::types::{LeaderEpoch, Offset};
+use millrace_rt as rt;
+use millrace_rt::sim::{CrashPolicy, FaultOn, Sim, SimConfig};
+use millrace_storage::requests::OffsetSpec;
+use millrace_types::{LeaderEpoch, Offset};
 use std::path::Path;
 use std::time::Duration;
 

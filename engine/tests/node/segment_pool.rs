@@ -2,12 +2,13 @@
 
 use crate::injected_bugs::assert_detects;
 use crate::node::{self, Batch, append, create_topic_with, damaged_files, start_with, verify};
-use millrace_engine::api::meta::Command;
-use millrace_engine::api::{Broker, EngineConfig, InjectedBug};
-use millrace_engine::rt::sim::{CrashPolicy, Sim, SimConfig};
-use millrace_engine::rt::{self, Class};
-use millrace_engine::types::limits::DISK_CHECK_BYTES_MAX;
-use millrace_engine::types::{Offset, PartitionId, TopicId};
+use millrace_base::injected_bug::InjectedBug;
+use millrace_engine::api::{Broker, EngineConfig};
+use millrace_meta::Command;
+use millrace_rt::sim::{CrashPolicy, Sim, SimConfig};
+use millrace_rt::{self as rt, Class};
+use millrace_types::limits::DISK_CHECK_BYTES_MAX;
+use millrace_types::{Offset, PartitionId, TopicId};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 

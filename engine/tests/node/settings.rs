@@ -1,10 +1,10 @@
 //! Tests that topic configs reach every shard and that DeleteRecords is durable.
 
 use crate::node::{Batch, append, create_topic, start_shards};
-use millrace_engine::api::meta::{Command, ConfigEdit};
-use millrace_engine::api::{Acks, AppendItem};
-use millrace_engine::rt::sim::{CrashPolicy, Sim, SimConfig};
-use millrace_engine::types::{Offset, PartitionId, TopicId};
+use millrace_meta::{Command, ConfigEdit};
+use millrace_rt::sim::{CrashPolicy, Sim, SimConfig};
+use millrace_storage::requests::{Acks, AppendItem};
+use millrace_types::{Offset, PartitionId, TopicId};
 
 const PARTITIONS: i32 = 3;
 

@@ -3,16 +3,18 @@
 //! No acknowledged record may be redelivered, and no other record may be lost.
 
 use crate::node::{self, KEEP_ALL, Setup, Topic};
-use millrace_engine::api::coord::GROUP_TOPIC;
-use millrace_engine::api::meta::{Command, ConfigEdit};
-use millrace_engine::api::share::{
-    AckBatch, AckType, SHARE_TOPIC, ShareAck, ShareError, ShareFetchParams, ShareHeartbeat,
-    ShareMember, ShareStep, ShareWatch,
+use millrace_coord::GROUP_TOPIC;
+use millrace_coord::share::SHARE_TOPIC;
+use millrace_coord::share::types::{
+    AckBatch, AckType, ShareAck, ShareError, ShareFetchParams, ShareHeartbeat, ShareMember,
+    ShareStep,
 };
-use millrace_engine::api::{Acks, AppendItem, Broker};
-use millrace_engine::rt::sim::{CrashPolicy, Sim, SimConfig};
-use millrace_engine::rt::{self, Class};
-use millrace_engine::types::{Offset, PartitionId, TopicId};
+use millrace_engine::api::{Broker, ShareWatch};
+use millrace_meta::{Command, ConfigEdit};
+use millrace_rt::sim::{CrashPolicy, Sim, SimConfig};
+use millrace_rt::{self as rt, Class};
+use millrace_storage::requests::{Acks, AppendItem};
+use millrace_types::{Offset, PartitionId, TopicId};
 use std::collections::BTreeSet;
 use std::time::Duration;
 

@@ -5,9 +5,9 @@
 use crate::disk_space::wait_until;
 use crate::node::{Batch, append, close, config, create_topic, read, start_with};
 use millrace_engine::api::{Broker, EngineConfig, OnFatal, SmallParts};
-use millrace_engine::rt::sim::{CrashPolicy, Sim, SimConfig};
-use millrace_engine::rt::{self, ResourceShortage};
-use millrace_engine::types::{PartitionId, TopicId};
+use millrace_rt::sim::{CrashPolicy, Sim, SimConfig};
+use millrace_rt::{self as rt, ResourceShortage};
+use millrace_types::{PartitionId, TopicId};
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

@@ -1,10 +1,12 @@
 //! Tests of ListOffsets by timestamp. A lookup must find existing records, and none that is deleted or not yet durable.
 
 use crate::node::{self, Batch, Setup, Topic};
-use millrace_engine::api::{Acks, AppendItem, Broker, OffsetSpec, PartitionError};
-use millrace_engine::rt;
-use millrace_engine::rt::sim::{Sim, SimConfig};
-use millrace_engine::types::{LeaderEpoch, Offset, PartitionId, TopicId};
+use millrace_base::error::PartitionError;
+use millrace_engine::api::Broker;
+use millrace_rt as rt;
+use millrace_rt::sim::{Sim, SimConfig};
+use millrace_storage::requests::{Acks, AppendItem, OffsetSpec};
+use millrace_types::{LeaderEpoch, Offset, PartitionId, TopicId};
 use std::future::{Future, poll_fn};
 use std::task::Poll;
 use std::time::Duration;

@@ -4,22 +4,24 @@
 
 use crate::node::{self, Batch, KEEP_ALL, Setup, Topic};
 use crate::salvage;
-use millrace_engine::api::coord::{
-    CommitInTxn, CommitOffsets, CommittedOffset, FetchOffsets, GROUP_TOPIC, GroupError,
-    GroupMemberIdentity, OffsetToCommit,
+use millrace_base::error::PartitionError;
+use millrace_coord::GROUP_TOPIC;
+use millrace_coord::share::types::ShareHeartbeat;
+use millrace_coord::txn::TXN_TOPIC;
+use millrace_coord::txn::types::{
+    AddPartitions, EndTxn, InitProducer, Membership, Producer, TopicPartitions, TxnError,
+    TxnProducer, TxnState,
 };
-use millrace_engine::api::share::ShareHeartbeat;
-use millrace_engine::api::txn::{
-    AddPartitions, EndTxn, InitProducer, Membership, Producer, TXN_TOPIC, TopicPartitions,
-    TxnError, TxnProducer, TxnState,
+use millrace_coord::types::{
+    CommitInTxn, CommitOffsets, CommittedOffset, FetchOffsets, GroupError, GroupMemberIdentity,
+    OffsetToCommit,
 };
-use millrace_engine::api::{
-    Broker, FetchItem, FetchOptions, Fetched, OffsetSpec, PartitionError, TxnMarker,
-};
-use millrace_engine::records::{BatchHeader, build};
-use millrace_engine::rt;
-use millrace_engine::rt::sim::{Between, CrashPolicy, Sim, SimConfig};
-use millrace_engine::types::{LeaderEpoch, Offset, PartitionId, ProducerEpoch, TopicId};
+use millrace_engine::api::Broker;
+use millrace_records::{BatchHeader, build};
+use millrace_rt as rt;
+use millrace_rt::sim::{Between, CrashPolicy, Sim, SimConfig};
+use millrace_storage::requests::{FetchItem, FetchOptions, Fetched, OffsetSpec, TxnMarker};
+use millrace_types::{LeaderEpoch, Offset, PartitionId, ProducerEpoch, TopicId};
 use std::collections::BTreeSet;
 use std::time::Duration;
 

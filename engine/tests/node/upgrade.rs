@@ -2,9 +2,9 @@
 
 use crate::node::{close, config, start_shards, start_with, try_start};
 use millrace_engine::api::EngineConfig;
-use millrace_engine::api::meta::FeatureLevel;
-use millrace_engine::offline::formats::Manifest;
-use millrace_engine::rt::sim::{CrashPolicy, Sim, SimConfig};
+use millrace_meta::FeatureLevel;
+use millrace_rt::sim::{CrashPolicy, Sim, SimConfig};
+use millrace_storage::manifest::Manifest;
 use std::path::Path;
 
 const OLD_LEVELS: [FeatureLevel; 2] = [FeatureLevel::V0, FeatureLevel::V1];

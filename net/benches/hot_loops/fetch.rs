@@ -7,10 +7,10 @@
 use crate::decode;
 use bytes::Bytes;
 use criterion::{BenchmarkId, Criterion};
-use millrace_net::wire::fetch::{
+use millrace_wire::fetch::{
     FetchPartition, FetchRequest, FetchResponse, FetchTopic, FetchableTopicResponse, PartitionData,
 };
-use millrace_net::wire::{Message, Records, Str, frame};
+use millrace_wire::{Message, Records, Str, frame};
 use std::hint::black_box;
 
 const PARTITIONS: i32 = 16;

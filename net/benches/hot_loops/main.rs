@@ -8,8 +8,8 @@ mod produce;
 use bytes::Bytes;
 use criterion::measurement::WallTime;
 use criterion::{BenchmarkGroup, BenchmarkId, criterion_group, criterion_main};
-use millrace_net::wire::frame::{self, RequestHeader, SIZE_PREFIX_BYTES};
-use millrace_net::wire::{Reader, Request, Str};
+use millrace_wire::frame::{self, RequestHeader, SIZE_PREFIX_BYTES};
+use millrace_wire::{Reader, Request, Str};
 use std::hint::black_box;
 
 criterion_group!(hot_loops, produce::bench, fetch::bench);

@@ -6,11 +6,11 @@
 use crate::decode;
 use bytes::{Bytes, BytesMut};
 use criterion::{BenchmarkId, Criterion};
-use millrace_net::wire::produce::{
+use millrace_wire::produce::{
     PartitionProduceData, PartitionProduceResponse, ProduceRequest, ProduceResponse,
     TopicProduceData, TopicProduceResponse,
 };
-use millrace_net::wire::{Message, Str, Writer};
+use millrace_wire::{Message, Str, Writer};
 use std::hint::black_box;
 
 const BATCH_BYTES: usize = 64 << 10;

@@ -3,37 +3,37 @@
 use crate::session::{self, FetchSession};
 use crate::transport::{Announced, Transport};
 use crate::{check, omitted, runs, shares};
-use millrace_engine::api::meta::access::Acl;
+use millrace_client::requests;
 use millrace_engine::mirror::source::{
     LogBound, ResourceError, ResourceResult, SourceConnection, SourceError, SourceFetch,
     SourceFuture, SourceGroup, SourceMetadata, SourceOffset, SourcePartition, SourceRecords,
     SourceShareGroup, SourceTopic,
 };
-use millrace_engine::mirror::{SettingOrigin, SourceSetting};
-use millrace_engine::rt::{self, Mono};
-use millrace_engine::types::{LeaderEpoch, Offset, PartitionId, TopicId};
+use millrace_meta::access::Acl;
+use millrace_meta::mirrors::settings::{SettingOrigin, SourceSetting};
 use millrace_net::acl_codes;
-use millrace_net::client::requests;
-use millrace_net::wire::config_codes::{resource, source};
-use millrace_net::wire::describe_acls::DescribeAclsRequest;
-use millrace_net::wire::describe_configs::{
+use millrace_plumbing::host_port::HostPort;
+use millrace_rt::{self as rt, Mono};
+use millrace_types::{LeaderEpoch, Offset, PartitionId, TopicId};
+use millrace_wire::config_codes::{resource, source};
+use millrace_wire::describe_acls::DescribeAclsRequest;
+use millrace_wire::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult,
 };
-use millrace_net::wire::describe_user_scram_credentials::DescribeUserScramCredentialsRequest;
-use millrace_net::wire::fetch::FetchRequest;
-use millrace_net::wire::list_groups::ListGroupsRequest;
-use millrace_net::wire::list_offsets::{
+use millrace_wire::describe_user_scram_credentials::DescribeUserScramCredentialsRequest;
+use millrace_wire::fetch::FetchRequest;
+use millrace_wire::list_groups::ListGroupsRequest;
+use millrace_wire::list_offsets::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic, timestamp,
 };
-use millrace_net::wire::metadata::MetadataResponseTopic;
-use millrace_net::wire::offset_fetch::{
+use millrace_wire::metadata::MetadataResponseTopic;
+use millrace_wire::offset_fetch::{
     OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchResponseTopic,
 };
-use millrace_net::wire::offset_for_leader_epoch::{
+use millrace_wire::offset_for_leader_epoch::{
     OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
-use millrace_net::wire::{ErrorCode, Str};
-use millrace_plumbing::host_port::HostPort;
+use millrace_wire::{ErrorCode, Str};
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -3,12 +3,12 @@
 use crate::broker::SourceBroker;
 use crate::dial_slots::DialSlots;
 use crate::transport::Transport;
+use millrace_client::connection::DetachedConnection;
+use millrace_client::dial::{Access, ActionableError, Timeouts};
+use millrace_client::{ClientError, Connection, requests};
 use millrace_engine::mirror::source::{MirrorSource, SourceConnection, SourceError, SourceFuture};
-use millrace_engine::rt;
-use millrace_net::client::connection::DetachedConnection;
-use millrace_net::client::{ClientError, Connection, requests};
-use millrace_net::dial::{Access, ActionableError, Timeouts};
 use millrace_plumbing::host_port::HostPort;
+use millrace_rt as rt;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};

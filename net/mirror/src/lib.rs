@@ -13,7 +13,7 @@ mod transport;
 pub use dial::KafkaSource;
 
 use millrace_engine::mirror::source::{ResourceError, ResourceResult};
-use millrace_net::wire::{ErrorCode, error_code};
+use millrace_wire::{ErrorCode, error_code};
 
 fn check(code: i16) -> ResourceResult<()> {
     use ErrorCode as E;

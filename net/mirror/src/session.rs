@@ -5,9 +5,9 @@ use bytes::Bytes;
 use millrace_engine::mirror::source::{
     ResourceResult, SourceFetch, SourcePartition, SourceRecords,
 };
-use millrace_engine::types::{Offset, PartitionId, TopicId};
-use millrace_net::wire::Str;
-use millrace_net::wire::fetch::{
+use millrace_types::{Offset, PartitionId, TopicId};
+use millrace_wire::Str;
+use millrace_wire::fetch::{
     FetchPartition, FetchRequest, FetchResponse, FetchTopic, ForgottenTopic,
 };
 use std::collections::{BTreeMap, BTreeSet};
@@ -216,9 +216,9 @@ impl FetchSession {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use millrace_engine::types::LeaderEpoch;
-    use millrace_net::wire::fetch::{FetchableTopicResponse, PartitionData};
-    use millrace_net::wire::{ErrorCode, Records};
+    use millrace_types::LeaderEpoch;
+    use millrace_wire::fetch::{FetchableTopicResponse, PartitionData};
+    use millrace_wire::{ErrorCode, Records};
 
     fn id(index: i32) -> PartitionId {
         PartitionId::new(TopicId([7; 16]), index)

@@ -3,8 +3,8 @@
 use crate::transport::Transport;
 use crate::{check, omitted};
 use millrace_engine::mirror::source::{ResourceError, ResourceResult, SharePosition, SourceError};
-use millrace_engine::types::Offset;
-use millrace_net::wire::describe_share_group_offsets::{
+use millrace_types::Offset;
+use millrace_wire::describe_share_group_offsets::{
     DescribeShareGroupOffsetsRequest, DescribedShareOffsetsGroup, ShareOffsetsGroup,
 };
 use std::collections::BTreeMap;

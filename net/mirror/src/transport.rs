@@ -1,11 +1,11 @@
 //! Requests and responses on a connection that belongs to a shard, one at a time.
 
 use bytes::Bytes;
+use millrace_client::connection::DetachedConnection;
 use millrace_engine::mirror::source::SourceError;
-use millrace_engine::rt::{self, ReadHalf, TcpStream, TlsSession, WriteHalf};
-use millrace_net::client::connection::DetachedConnection;
-use millrace_net::wire::api_versions::ApiVersion;
-use millrace_net::wire::{Request, Str, frame};
+use millrace_rt::{self as rt, ReadHalf, TcpStream, TlsSession, WriteHalf};
+use millrace_wire::api_versions::ApiVersion;
+use millrace_wire::{Request, Str, frame};
 use std::cell::RefCell;
 use std::fmt::Display;
 use std::future::poll_fn;

@@ -5,9 +5,9 @@
 use crate::handlers::common::response::NoResponse;
 use crate::log_limit::LogLimit;
 use crate::metrics::ShardMetrics;
-use crate::wire::foreign::Foreign;
-use crate::wire::{ApiKey, WireError};
-use millrace_engine::rt;
+use millrace_rt as rt;
+use millrace_wire::foreign::Foreign;
+use millrace_wire::{ApiKey, WireError};
 use std::cell::RefCell;
 use std::collections::HashSet;
 use std::io;

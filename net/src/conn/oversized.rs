@@ -6,10 +6,10 @@
 use super::transport::Incoming;
 use super::{CloseReason, Conn};
 use crate::receive_buffer::ReceiveBuffer;
-use crate::wire::frame::SIZE_PREFIX_BYTES;
-use crate::wire::produce::ProduceRequest;
-use crate::wire::{ApiKey, Message};
 use bytes::Bytes;
+use millrace_wire::frame::SIZE_PREFIX_BYTES;
+use millrace_wire::produce::ProduceRequest;
+use millrace_wire::{ApiKey, Message};
 
 /// Limit on the bytes kept of a request: enough for about 8,000 partitions.
 const KEPT_BYTES_MAX: usize = 64 << 10;

@@ -4,7 +4,7 @@
 //! client.
 
 use super::{CloseReason, Conn};
-use millrace_engine::rt;
+use millrace_rt as rt;
 use std::cell::Cell;
 use std::io;
 use std::time::Duration;

@@ -3,8 +3,8 @@
 //! The read and write halves share one TLS session, which moves with the connection to another shard without losing buffered bytes.
 
 use super::CloseReason;
-use crate::tls::TlsIdentity;
-use millrace_engine::rt::{self, TlsSession};
+use millrace_rt::{self as rt, TlsSession};
+use millrace_security::tls::TlsIdentity;
 use rustls::{HandshakeKind, ServerConnection};
 use std::cell::RefCell;
 use std::future::poll_fn;

@@ -2,46 +2,48 @@
 //! They only echo the request, and reveal nothing about the cluster.
 
 use crate::handlers::common::rejection::CLUSTER_DENIED;
-use crate::wire::alter_client_quotas::{
+use millrace_wire::alter_client_quotas::{
     AlterClientQuotasRequest, AlterClientQuotasResponse, AlteredEntryData,
 };
-use crate::wire::alter_partition_reassignments::{
+use millrace_wire::alter_partition_reassignments::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,
     ReassignablePartitionResponse, ReassignableTopicResponse,
 };
-use crate::wire::alter_replica_log_dirs::{
+use millrace_wire::alter_replica_log_dirs::{
     AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult, AlterReplicaLogDirsRequest,
     AlterReplicaLogDirsResponse,
 };
-use crate::wire::alter_user_scram_credentials::{
+use millrace_wire::alter_user_scram_credentials::{
     AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse,
     AlterUserScramCredentialsResult,
 };
-use crate::wire::create_acls::{AclCreationResult, CreateAclsRequest, CreateAclsResponse};
-use crate::wire::delete_acls::{DeleteAclsFilterResult, DeleteAclsRequest, DeleteAclsResponse};
-use crate::wire::describe_acls::{DescribeAclsRequest, DescribeAclsResponse};
-use crate::wire::describe_client_quotas::{
+use millrace_wire::create_acls::{AclCreationResult, CreateAclsRequest, CreateAclsResponse};
+use millrace_wire::delete_acls::{DeleteAclsFilterResult, DeleteAclsRequest, DeleteAclsResponse};
+use millrace_wire::describe_acls::{DescribeAclsRequest, DescribeAclsResponse};
+use millrace_wire::describe_client_quotas::{
     DescribeClientQuotasRequest, DescribeClientQuotasResponse,
 };
-use crate::wire::describe_log_dirs::{DescribeLogDirsRequest, DescribeLogDirsResponse};
-use crate::wire::describe_quorum::{DescribeQuorumRequest, DescribeQuorumResponse};
-use crate::wire::describe_user_scram_credentials::{
+use millrace_wire::describe_log_dirs::{DescribeLogDirsRequest, DescribeLogDirsResponse};
+use millrace_wire::describe_quorum::{DescribeQuorumRequest, DescribeQuorumResponse};
+use millrace_wire::describe_user_scram_credentials::{
     DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse,
 };
-use crate::wire::elect_leaders::{
+use millrace_wire::elect_leaders::{
     ElectLeadersRequest, ElectLeadersResponse, PartitionResult, ReplicaElectionResult,
 };
-use crate::wire::list_config_resources::{ListConfigResourcesRequest, ListConfigResourcesResponse};
-use crate::wire::list_partition_reassignments::{
+use millrace_wire::list_config_resources::{
+    ListConfigResourcesRequest, ListConfigResourcesResponse,
+};
+use millrace_wire::list_partition_reassignments::{
     ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse,
 };
-use crate::wire::unregister_broker::{UnregisterBrokerRequest, UnregisterBrokerResponse};
-use crate::wire::update_features::{UpdateFeaturesRequest, UpdateFeaturesResponse};
-use crate::wire::write_txn_markers::{
+use millrace_wire::unregister_broker::{UnregisterBrokerRequest, UnregisterBrokerResponse};
+use millrace_wire::update_features::{UpdateFeaturesRequest, UpdateFeaturesResponse};
+use millrace_wire::write_txn_markers::{
     WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
     WriteTxnMarkersRequest, WriteTxnMarkersResponse,
 };
-use crate::wire::{ErrorCode, Request, Str};
+use millrace_wire::{ErrorCode, Request, Str};
 use std::collections::BTreeSet;
 
 const CODE: i16 = ErrorCode::ClusterAuthorizationFailed.code();

@@ -19,9 +19,9 @@ pub(crate) mod transactions;
 mod tests {
     use super::common::authorized_topics::AuthorizedTopics;
     use crate::authorizer::Authorizer;
-    use millrace_engine::api::meta::access::Operation;
-    use millrace_engine::api::meta::{Command, Image, Overrides, machine, names};
-    use millrace_engine::types::TopicId;
+    use millrace_meta::access::Operation;
+    use millrace_meta::{Command, Image, Overrides, machine, names};
+    use millrace_types::TopicId;
 
     /// An image of node 1 at `h:1`, and of topics with these names and numbers of partitions.
     pub(crate) fn image(topics: &[(&str, i32)]) -> Image {

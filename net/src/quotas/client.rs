@@ -4,9 +4,9 @@
 
 use super::meter::{Allowance, Meter, THROTTLE_MAX};
 use super::meters::Meters;
-use millrace_engine::api::Image;
-use millrace_engine::api::meta::access::{Quota, Quotas};
-use millrace_engine::rt::{self, Mono};
+use millrace_meta::Image;
+use millrace_meta::access::{Quota, Quotas};
+use millrace_rt::{self as rt, Mono};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;

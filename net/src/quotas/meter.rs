@@ -1,6 +1,6 @@
 //! Measures usage against one quota, across all clients and shards that share it. Usage drains at the quota's rate.
 
-use millrace_engine::rt::Mono;
+use millrace_rt::Mono;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 

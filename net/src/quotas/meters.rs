@@ -3,9 +3,9 @@
 //! The number of meters is bounded, and a meter is kept until its usage has drained.
 
 use super::meter::{Allowance, Meter, THROTTLE_MAX};
-use millrace_engine::api::meta::access::Quota;
-use millrace_engine::api::meta::access::quotas::Limit;
-use millrace_engine::rt::Mono;
+use millrace_meta::access::Quota;
+use millrace_meta::access::quotas::Limit;
+use millrace_rt::Mono;
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};

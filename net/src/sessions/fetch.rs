@@ -4,13 +4,13 @@
 //! them support.
 
 use crate::topic_ref::{ID_VERSION_MIN, OwnedTopicRef, TopicRef};
-use crate::wire::ErrorCode;
-use crate::wire::fetch::{FetchPartition, FetchRequest};
 use hashbrown::{Equivalent, HashMap};
-use millrace_engine::api::InjectedBug;
-use millrace_engine::api::meta::limits::TOPIC_NAME_LEN_MAX;
-use millrace_engine::rt::{self, Mono};
-use millrace_engine::types::Offset;
+use millrace_base::injected_bug::InjectedBug;
+use millrace_meta::limits::TOPIC_NAME_LEN_MAX;
+use millrace_rt::{self as rt, Mono};
+use millrace_types::Offset;
+use millrace_wire::ErrorCode;
+use millrace_wire::fetch::{FetchPartition, FetchRequest};
 use std::time::Duration;
 
 /// A session that was unused for this long may be evicted for a new one.
@@ -406,9 +406,9 @@ fn next_epoch(epoch: i32) -> i32 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::Str;
-    use crate::wire::fetch::{FetchTopic, ForgottenTopic};
-    use millrace_engine::rt::sim::{Sim, SimConfig};
+    use millrace_rt::sim::{Sim, SimConfig};
+    use millrace_wire::Str;
+    use millrace_wire::fetch::{FetchTopic, ForgottenTopic};
     use uuid::Uuid;
 
     fn request(id: i32, epoch: i32, partitions: &[(&'static str, i32, i64)]) -> FetchRequest {

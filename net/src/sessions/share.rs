@@ -4,11 +4,11 @@
 //! their members acquired.
 
 use crate::errors;
-use crate::wire::{ErrorCode, Str};
+use millrace_coord::share::types::{ShareMember, ShareStep};
 use millrace_engine::api::Broker;
-use millrace_engine::api::share::{ShareMember, ShareStep};
-use millrace_engine::rt::{self, Class};
-use millrace_engine::types::PartitionId;
+use millrace_rt::{self as rt, Class};
+use millrace_types::PartitionId;
+use millrace_wire::{ErrorCode, Str};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 

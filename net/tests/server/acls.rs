@@ -4,27 +4,27 @@
 //! A client that may not describe a topic must not learn whether the topic exists.
 
 use crate::support::*;
-use millrace_engine::api::meta::Command;
-use millrace_engine::api::meta::access::{Acl, Operation, Pattern, Resource, acls};
-use millrace_engine::api::{Broker, EngineConfig, Image};
-use millrace_engine::rt;
+use millrace_engine::api::{Broker, EngineConfig};
+use millrace_meta::access::{Acl, Operation, Pattern, Resource, acls};
+use millrace_meta::{Command, Image};
 use millrace_net::NetConfig;
 use millrace_net::acl_codes::{self, ANY, MATCH};
-use millrace_net::wire::consumer_group_describe::ConsumerGroupDescribeRequest;
-use millrace_net::wire::consumer_group_heartbeat::{
+use millrace_rt as rt;
+use millrace_wire::consumer_group_describe::ConsumerGroupDescribeRequest;
+use millrace_wire::consumer_group_heartbeat::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, TopicPartitions,
 };
-use millrace_net::wire::create_acls::{AclCreation, CreateAclsRequest};
-use millrace_net::wire::create_topics::{CreatableTopic, CreateTopicsRequest};
-use millrace_net::wire::delete_acls::DeleteAclsRequest;
-use millrace_net::wire::delete_topics::DeleteTopicsRequest;
-use millrace_net::wire::describe_acls::DescribeAclsRequest;
-use millrace_net::wire::describe_cluster::DescribeClusterRequest;
-use millrace_net::wire::describe_topic_partitions::{self, DescribeTopicPartitionsRequest};
-use millrace_net::wire::fetch::ForgottenTopic;
-use millrace_net::wire::find_coordinator::FindCoordinatorRequest;
-use millrace_net::wire::metadata::MetadataRequest;
-use millrace_net::wire::{ErrorCode, Str};
+use millrace_wire::create_acls::{AclCreation, CreateAclsRequest};
+use millrace_wire::create_topics::{CreatableTopic, CreateTopicsRequest};
+use millrace_wire::delete_acls::DeleteAclsRequest;
+use millrace_wire::delete_topics::DeleteTopicsRequest;
+use millrace_wire::describe_acls::DescribeAclsRequest;
+use millrace_wire::describe_cluster::DescribeClusterRequest;
+use millrace_wire::describe_topic_partitions::{self, DescribeTopicPartitionsRequest};
+use millrace_wire::fetch::ForgottenTopic;
+use millrace_wire::find_coordinator::FindCoordinatorRequest;
+use millrace_wire::metadata::MetadataRequest;
+use millrace_wire::{ErrorCode, Str};
 use std::sync::Arc;
 
 const OF_TOPIC: i16 = ErrorCode::TopicAuthorizationFailed.code();
@@ -337,7 +337,7 @@ fn fetch_session_is_reauthorized_on_each_fetch_and_bound_to_its_connection() {
         request.topics.extend(fetch("b", &[(0, 0)]).topics);
         (request.session_epoch, request.max_wait_ms) = (0, 0);
         let first = client.call(&request, 12).await;
-        let codes = |response: &millrace_net::wire::fetch::FetchResponse| {
+        let codes = |response: &millrace_wire::fetch::FetchResponse| {
             let topics = response.responses.iter();
             let codes = topics.map(|t| (t.topic.to_string(), t.partitions[0].error_code));
             codes.collect::<Vec<_>>()

@@ -2,9 +2,9 @@
 //! group tests cover those of groups.
 
 use crate::support::*;
-use millrace_net::wire::describe_cluster::DescribeClusterRequest;
-use millrace_net::wire::describe_topic_partitions::DescribeTopicPartitionsRequest;
-use millrace_net::wire::metadata::MetadataRequest;
+use millrace_wire::describe_cluster::DescribeClusterRequest;
+use millrace_wire::describe_topic_partitions::DescribeTopicPartitionsRequest;
+use millrace_wire::metadata::MetadataRequest;
 
 const WITH_TOPIC: i32 = 3576;
 const WITH_CLUSTER: i32 = 8096;

@@ -3,15 +3,13 @@
 
 use crate::configs::{described, value};
 use crate::support::*;
-use millrace_net::wire::Str;
-use millrace_net::wire::config_codes::{operation, resource, source};
-use millrace_net::wire::create_topics::{
-    CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
-};
-use millrace_net::wire::incremental_alter_configs::{
+use millrace_net::{LEVELS, LogLevels, Loggers, NetConfig, ROOT};
+use millrace_wire::Str;
+use millrace_wire::config_codes::{operation, resource, source};
+use millrace_wire::create_topics::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
+use millrace_wire::incremental_alter_configs::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
 };
-use millrace_net::{LEVELS, LogLevels, Loggers, NetConfig, ROOT};
 use std::sync::{Arc, Mutex};
 
 fn alter(

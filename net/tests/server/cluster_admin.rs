@@ -3,14 +3,14 @@
 
 use crate::support::{Client, with_broker, with_server};
 use millrace_net::NetConfig;
-use millrace_net::wire::alter_replica_log_dirs::{
+use millrace_wire::alter_replica_log_dirs::{
     AlterReplicaLogDir, AlterReplicaLogDirTopic, AlterReplicaLogDirsRequest,
 };
-use millrace_net::wire::describe_quorum::{
+use millrace_wire::describe_quorum::{
     AskedPartition, AskedTopic, DescribeQuorumRequest, DescribeQuorumResponse,
 };
-use millrace_net::wire::unregister_broker::UnregisterBrokerRequest;
-use millrace_net::wire::update_features::{FeatureUpdateKey, UpdateFeaturesRequest};
+use millrace_wire::unregister_broker::UnregisterBrokerRequest;
+use millrace_wire::update_features::{FeatureUpdateKey, UpdateFeaturesRequest};
 
 fn quorum(topic: &'static str, partitions: &[i32]) -> AskedTopic {
     let partitions = partitions.iter();

@@ -1,14 +1,14 @@
 //! Tests describing and altering topic and broker configs.
 
 use crate::support::*;
-use millrace_net::wire::Str;
-use millrace_net::wire::alter_configs::{self, AlterConfigsRequest};
-use millrace_net::wire::config_codes::{operation, resource, source};
-use millrace_net::wire::describe_cluster::DescribeClusterRequest;
-use millrace_net::wire::describe_configs::{
+use millrace_wire::Str;
+use millrace_wire::alter_configs::{self, AlterConfigsRequest};
+use millrace_wire::config_codes::{operation, resource, source};
+use millrace_wire::describe_cluster::DescribeClusterRequest;
+use millrace_wire::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult,
 };
-use millrace_net::wire::incremental_alter_configs::{
+use millrace_wire::incremental_alter_configs::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
 };
 

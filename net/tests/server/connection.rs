@@ -2,15 +2,15 @@
 
 use crate::support::*;
 use bytes::Bytes;
-use millrace_engine::rt;
 use millrace_net::NetConfig;
-use millrace_net::wire::api_versions::ApiVersionsRequest;
-use millrace_net::wire::fetch::FetchRequest;
-use millrace_net::wire::init_producer_id::InitProducerIdRequest;
-use millrace_net::wire::list_offsets::ListOffsetsRequest;
-use millrace_net::wire::metadata::MetadataRequest;
-use millrace_net::wire::produce::ProduceRequest;
-use millrace_net::wire::{frame, versions};
+use millrace_rt as rt;
+use millrace_wire::api_versions::ApiVersionsRequest;
+use millrace_wire::fetch::FetchRequest;
+use millrace_wire::init_producer_id::InitProducerIdRequest;
+use millrace_wire::list_offsets::ListOffsetsRequest;
+use millrace_wire::metadata::MetadataRequest;
+use millrace_wire::produce::ProduceRequest;
+use millrace_wire::{frame, versions};
 use std::time::Duration;
 
 #[test]

@@ -3,16 +3,17 @@
 use crate::configs::{described, value};
 use crate::support::*;
 use millrace_engine::api::Limit;
-use millrace_engine::rt::{self, sim::Sim};
 use millrace_net::NetConfig;
-use millrace_net::wire::api_versions::ApiVersionsRequest;
-use millrace_net::wire::config_codes::{operation, resource, source};
-use millrace_net::wire::fetch::FetchRequest;
-use millrace_net::wire::incremental_alter_configs::{
+use millrace_rt as rt;
+use millrace_rt::sim::Sim;
+use millrace_wire::api_versions::ApiVersionsRequest;
+use millrace_wire::config_codes::{operation, resource, source};
+use millrace_wire::fetch::FetchRequest;
+use millrace_wire::incremental_alter_configs::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
 };
-use millrace_net::wire::produce::ProduceRequest;
-use millrace_net::wire::{Str, frame};
+use millrace_wire::produce::ProduceRequest;
+use millrace_wire::{Str, frame};
 use std::time::Duration;
 
 #[test]

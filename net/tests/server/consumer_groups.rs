@@ -2,19 +2,19 @@
 
 use crate::support::{Client, Server, configure_group, simulate, with_broker};
 use millrace_net::NetConfig;
-use millrace_net::wire::api_versions::ApiVersionsRequest;
-use millrace_net::wire::consumer_group_describe::ConsumerGroupDescribeRequest;
-use millrace_net::wire::consumer_group_heartbeat::{
+use millrace_wire::api_versions::ApiVersionsRequest;
+use millrace_wire::consumer_group_describe::ConsumerGroupDescribeRequest;
+use millrace_wire::consumer_group_heartbeat::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, TopicPartitions,
 };
-use millrace_net::wire::delete_groups::DeleteGroupsRequest;
-use millrace_net::wire::describe_groups::DescribeGroupsRequest;
-use millrace_net::wire::find_coordinator::FindCoordinatorRequest;
-use millrace_net::wire::list_groups::ListGroupsRequest;
-use millrace_net::wire::offset_commit::{
+use millrace_wire::delete_groups::DeleteGroupsRequest;
+use millrace_wire::describe_groups::DescribeGroupsRequest;
+use millrace_wire::find_coordinator::FindCoordinatorRequest;
+use millrace_wire::list_groups::ListGroupsRequest;
+use millrace_wire::offset_commit::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
-use millrace_net::wire::offset_fetch::{OffsetFetchRequest, OffsetFetchRequestGroup};
+use millrace_wire::offset_fetch::{OffsetFetchRequest, OffsetFetchRequestGroup};
 
 async fn begin(client: &mut Client, topic: &str, partitions: i32) {
     client.create_topic(topic, partitions).await;
@@ -118,7 +118,7 @@ fn group_lifecycle_from_first_join_to_deletion() {
             }],
             ..Default::default()
         };
-        let code = |answer: millrace_net::wire::offset_commit::OffsetCommitResponse| {
+        let code = |answer: millrace_wire::offset_commit::OffsetCommitResponse| {
             answer.topics[0].partitions[0].error_code
         };
         assert_eq!(code(client.call(&committing, 10).await), 0);

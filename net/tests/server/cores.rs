@@ -3,22 +3,20 @@
 use crate::configs::{described, value};
 use crate::support::*;
 use millrace_net::NetConfig;
-use millrace_net::wire::Str;
-use millrace_net::wire::alter_configs::{self, AlterConfigsRequest, AlterableConfig};
-use millrace_net::wire::api_versions::ApiVersionsRequest;
-use millrace_net::wire::config_codes::resource;
-use millrace_net::wire::create_partitions::{
+use millrace_wire::Str;
+use millrace_wire::alter_configs::{self, AlterConfigsRequest, AlterableConfig};
+use millrace_wire::api_versions::ApiVersionsRequest;
+use millrace_wire::config_codes::resource;
+use millrace_wire::create_partitions::{
     CreatePartitionsAssignment, CreatePartitionsRequest, CreatePartitionsTopic,
 };
-use millrace_net::wire::create_topics::{
+use millrace_wire::create_topics::{
     CreatableReplicaAssignment, CreatableTopic, CreateTopicsRequest,
 };
-use millrace_net::wire::describe_cluster::DescribeClusterRequest;
-use millrace_net::wire::describe_log_dirs::DescribeLogDirsRequest;
-use millrace_net::wire::describe_topic_partitions::DescribeTopicPartitionsRequest;
-use millrace_net::wire::list_offsets::{
-    ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
-};
+use millrace_wire::describe_cluster::DescribeClusterRequest;
+use millrace_wire::describe_log_dirs::DescribeLogDirsRequest;
+use millrace_wire::describe_topic_partitions::DescribeTopicPartitionsRequest;
+use millrace_wire::list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 

@@ -3,11 +3,11 @@
 use crate::sasl::{add_user, config, log_in};
 use crate::support::*;
 use millrace_engine::api::EngineConfig;
-use millrace_net::wire::ErrorCode;
-use millrace_net::wire::create_delegation_token::{CreatableRenewer, CreateDelegationTokenRequest};
-use millrace_net::wire::describe_delegation_token::DescribeDelegationTokenRequest;
-use millrace_net::wire::expire_delegation_token::ExpireDelegationTokenRequest;
-use millrace_net::wire::renew_delegation_token::RenewDelegationTokenRequest;
+use millrace_wire::ErrorCode;
+use millrace_wire::create_delegation_token::{CreatableRenewer, CreateDelegationTokenRequest};
+use millrace_wire::describe_delegation_token::DescribeDelegationTokenRequest;
+use millrace_wire::expire_delegation_token::ExpireDelegationTokenRequest;
+use millrace_wire::renew_delegation_token::RenewDelegationTokenRequest;
 use std::time::Duration;
 
 async fn error_codes(client: &mut Client) -> [i16; 4] {

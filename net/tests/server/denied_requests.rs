@@ -3,36 +3,34 @@
 
 use crate::acls::{Guarded, everything, rule};
 use crate::support::*;
-use millrace_engine::api::meta::access::{Operation, Resource};
-use millrace_net::wire::add_partitions_to_txn::{
-    AddPartitionsToTxnRequest, AddPartitionsToTxnTopic,
-};
-use millrace_net::wire::alter_partition_reassignments::{
+use millrace_meta::access::{Operation, Resource};
+use millrace_wire::add_partitions_to_txn::{AddPartitionsToTxnRequest, AddPartitionsToTxnTopic};
+use millrace_wire::alter_partition_reassignments::{
     AlterPartitionReassignmentsRequest, ReassignableTopic,
 };
-use millrace_net::wire::alter_replica_log_dirs::{
+use millrace_wire::alter_replica_log_dirs::{
     AlterReplicaLogDir, AlterReplicaLogDirTopic, AlterReplicaLogDirsRequest,
 };
-use millrace_net::wire::alter_share_group_offsets::AlterShareGroupOffsetsRequest;
-use millrace_net::wire::alter_user_scram_credentials::{
+use millrace_wire::alter_share_group_offsets::AlterShareGroupOffsetsRequest;
+use millrace_wire::alter_user_scram_credentials::{
     AlterUserScramCredentialsRequest, ScramCredentialDeletion,
 };
-use millrace_net::wire::config_codes::resource::{BROKER, BROKER_LOGGER, CLIENT_METRICS, TOPIC};
-use millrace_net::wire::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
-use millrace_net::wire::create_topics::{CreatableTopic, CreateTopicsRequest};
-use millrace_net::wire::delete_topics::{DeleteTopicState, DeleteTopicsRequest};
-use millrace_net::wire::describe_share_group_offsets::{
+use millrace_wire::config_codes::resource::{BROKER, BROKER_LOGGER, CLIENT_METRICS, TOPIC};
+use millrace_wire::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
+use millrace_wire::create_topics::{CreatableTopic, CreateTopicsRequest};
+use millrace_wire::delete_topics::{DeleteTopicState, DeleteTopicsRequest};
+use millrace_wire::describe_share_group_offsets::{
     DescribeShareGroupOffsetsRequest, ShareOffsetsGroup,
 };
-use millrace_net::wire::fetch::FetchRequest;
-use millrace_net::wire::offset_commit::{
+use millrace_wire::fetch::FetchRequest;
+use millrace_wire::offset_commit::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
-use millrace_net::wire::offset_fetch::{OffsetFetchRequest, OffsetFetchRequestGroup};
-use millrace_net::wire::txn_offset_commit::{
+use millrace_wire::offset_fetch::{OffsetFetchRequest, OffsetFetchRequestGroup};
+use millrace_wire::txn_offset_commit::{
     TxnOffsetCommitRequest, TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
 };
-use millrace_net::wire::{
+use millrace_wire::{
     self as w, ApiKey, ErrorCode, Str, describe_topic_partitions, elect_leaders, versions,
 };
 use uuid::Uuid;

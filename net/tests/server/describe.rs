@@ -1,12 +1,12 @@
 //! Tests describing the cluster, log directories and partitions, and the advertised API versions.
 
 use crate::support::*;
-use millrace_engine::rt::sim::SimConfig;
-use millrace_net::wire::api_versions::ApiVersionsRequest;
-use millrace_net::wire::describe_cluster::DescribeClusterRequest;
-use millrace_net::wire::describe_log_dirs::DescribeLogDirsRequest;
-use millrace_net::wire::describe_topic_partitions::DescribeTopicPartitionsRequest;
-use millrace_net::wire::versions;
+use millrace_rt::sim::SimConfig;
+use millrace_wire::api_versions::ApiVersionsRequest;
+use millrace_wire::describe_cluster::DescribeClusterRequest;
+use millrace_wire::describe_log_dirs::DescribeLogDirsRequest;
+use millrace_wire::describe_topic_partitions::DescribeTopicPartitionsRequest;
+use millrace_wire::versions;
 
 #[test]
 fn cluster_log_dirs_and_partitions_are_described() {

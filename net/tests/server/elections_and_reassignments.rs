@@ -3,13 +3,13 @@
 
 use crate::support::{Client, with_broker, with_server};
 use millrace_net::NetConfig;
-use millrace_net::wire::Str;
-use millrace_net::wire::alter_partition_reassignments::{
+use millrace_wire::Str;
+use millrace_wire::alter_partition_reassignments::{
     AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
 };
-use millrace_net::wire::elect_leaders::{ElectLeadersRequest, TopicPartitions};
-use millrace_net::wire::list_config_resources::ListConfigResourcesRequest;
-use millrace_net::wire::list_partition_reassignments::ListPartitionReassignmentsRequest;
+use millrace_wire::elect_leaders::{ElectLeadersRequest, TopicPartitions};
+use millrace_wire::list_config_resources::ListConfigResourcesRequest;
+use millrace_wire::list_partition_reassignments::ListPartitionReassignmentsRequest;
 
 const UNKNOWN: i16 = 3;
 const INVALID_ASSIGNMENT: i16 = 39;

@@ -1,9 +1,9 @@
 //! Tests Fetch: returned records, long polling and fetch sessions.
 
 use crate::support::*;
-use millrace_engine::rt;
 use millrace_net::NetConfig;
-use millrace_net::wire::fetch::{FetchRequest, FetchResponse, ForgottenTopic, PartitionData};
+use millrace_rt as rt;
+use millrace_wire::fetch::{FetchRequest, FetchResponse, ForgottenTopic, PartitionData};
 
 #[test]
 fn fetch_returns_produced_batches_byte_for_byte() {

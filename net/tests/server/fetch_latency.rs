@@ -1,9 +1,9 @@
 //! Tests that the read latency of fetches excludes the time that they wait for records.
 
 use crate::support::*;
-use millrace_engine::rt;
 use millrace_net::NetConfig;
-use millrace_net::wire::fetch::FetchRequest;
+use millrace_rt as rt;
+use millrace_wire::fetch::FetchRequest;
 
 #[test]
 fn read_latency_excludes_the_wait_for_records() {

@@ -2,29 +2,27 @@
 
 use crate::support::{Client, Server, ask, batch, millis, named, produce, simulate, with_broker};
 use bytes::Bytes;
-use millrace_engine::rt::{self, Class};
 use millrace_net::NetConfig;
-use millrace_net::wire::Str;
-use millrace_net::wire::delete_groups::DeleteGroupsRequest;
-use millrace_net::wire::describe_groups::DescribeGroupsRequest;
-use millrace_net::wire::find_coordinator::FindCoordinatorRequest;
-use millrace_net::wire::heartbeat::HeartbeatRequest;
-use millrace_net::wire::join_group::{
-    JoinGroupRequest, JoinGroupRequestProtocol, JoinGroupResponse,
-};
-use millrace_net::wire::leave_group::{LeaveGroupRequest, MemberIdentity};
-use millrace_net::wire::list_groups::ListGroupsRequest;
-use millrace_net::wire::offset_commit::{
+use millrace_rt::{self as rt, Class};
+use millrace_wire::Str;
+use millrace_wire::delete_groups::DeleteGroupsRequest;
+use millrace_wire::describe_groups::DescribeGroupsRequest;
+use millrace_wire::find_coordinator::FindCoordinatorRequest;
+use millrace_wire::heartbeat::HeartbeatRequest;
+use millrace_wire::join_group::{JoinGroupRequest, JoinGroupRequestProtocol, JoinGroupResponse};
+use millrace_wire::leave_group::{LeaveGroupRequest, MemberIdentity};
+use millrace_wire::list_groups::ListGroupsRequest;
+use millrace_wire::offset_commit::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
     OffsetCommitResponse,
 };
-use millrace_net::wire::offset_delete::{
+use millrace_wire::offset_delete::{
     OffsetDeleteRequest, OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
 };
-use millrace_net::wire::offset_fetch::{
+use millrace_wire::offset_fetch::{
     OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopic, OffsetFetchResponseTopic,
 };
-use millrace_net::wire::sync_group::{SyncGroupRequest, SyncGroupRequestAssignment};
+use millrace_wire::sync_group::{SyncGroupRequest, SyncGroupRequestAssignment};
 use uuid::Uuid;
 
 const TOPIC: &str = "__consumer_offsets";

@@ -2,10 +2,10 @@
 
 use crate::support::*;
 use millrace_engine::api::Limit;
-use millrace_engine::rt::{self, Class};
 use millrace_net::NetConfig;
-use millrace_net::wire::produce::ProduceRequest;
-use millrace_net::wire::{ErrorCode, frame};
+use millrace_rt::{self as rt, Class};
+use millrace_wire::produce::ProduceRequest;
+use millrace_wire::{ErrorCode, frame};
 use std::time::Duration;
 
 #[test]

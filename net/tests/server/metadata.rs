@@ -1,7 +1,7 @@
 //! Tests Metadata: topic names and IDs, null and empty topic lists, and automatic topic creation.
 
 use crate::support::*;
-use millrace_net::wire::metadata::MetadataRequestTopic;
+use millrace_wire::metadata::MetadataRequestTopic;
 use uuid::Uuid;
 
 #[test]

@@ -2,11 +2,11 @@
 
 use crate::support::*;
 use millrace_net::NetConfig;
-use millrace_net::wire::delete_records::{
+use millrace_wire::delete_records::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
 };
-use millrace_net::wire::fetch::FetchRequest;
-use millrace_net::wire::offset_for_leader_epoch::{
+use millrace_wire::fetch::FetchRequest;
+use millrace_wire::offset_for_leader_epoch::{
     OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
 

@@ -3,35 +3,33 @@
 use crate::acls::{Guarded, everything, rule};
 use crate::support::*;
 use crate::transactions::{begin, write};
-use millrace_engine::api::meta::access::{Acl, Operation, Resource};
-use millrace_net::wire::add_partitions_to_txn::{
-    AddPartitionsToTxnRequest, AddPartitionsToTxnTopic,
-};
-use millrace_net::wire::alter_share_group_offsets::{
+use millrace_meta::access::{Acl, Operation, Resource};
+use millrace_wire::add_partitions_to_txn::{AddPartitionsToTxnRequest, AddPartitionsToTxnTopic};
+use millrace_wire::alter_share_group_offsets::{
     AlterShareGroupOffsetsRequest, AlterShareOffset, AlterShareOffsetsTopic,
 };
-use millrace_net::wire::delete_share_group_offsets::{
+use millrace_wire::delete_share_group_offsets::{
     DeleteShareGroupOffsetsRequest, DeleteShareOffsetsTopic,
 };
-use millrace_net::wire::delete_topics::{DeleteTopicState, DeleteTopicsRequest};
-use millrace_net::wire::describe_share_group_offsets::{
+use millrace_wire::delete_topics::{DeleteTopicState, DeleteTopicsRequest};
+use millrace_wire::describe_share_group_offsets::{
     DescribeShareGroupOffsetsRequest, ShareOffsetsGroup, ShareOffsetsTopic,
 };
-use millrace_net::wire::describe_transactions::DescribeTransactionsRequest;
-use millrace_net::wire::find_coordinator::FindCoordinatorRequest;
-use millrace_net::wire::list_groups::ListGroupsRequest;
-use millrace_net::wire::offset_commit::{
+use millrace_wire::describe_transactions::DescribeTransactionsRequest;
+use millrace_wire::find_coordinator::FindCoordinatorRequest;
+use millrace_wire::list_groups::ListGroupsRequest;
+use millrace_wire::offset_commit::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
-use millrace_net::wire::offset_delete::{
+use millrace_wire::offset_delete::{
     OffsetDeleteRequest, OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
 };
-use millrace_net::wire::offset_fetch::{
+use millrace_wire::offset_fetch::{
     OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopic,
 };
-use millrace_net::wire::share_fetch::{ShareFetchPartition, ShareFetchRequest, ShareFetchTopic};
-use millrace_net::wire::share_group_heartbeat::ShareGroupHeartbeatRequest;
-use millrace_net::wire::{ErrorCode, Str};
+use millrace_wire::share_fetch::{ShareFetchPartition, ShareFetchRequest, ShareFetchTopic};
+use millrace_wire::share_group_heartbeat::ShareGroupHeartbeatRequest;
+use millrace_wire::{ErrorCode, Str};
 use uuid::Uuid;
 
 const OF_TOPIC: i16 = ErrorCode::TopicAuthorizationFailed.code();

@@ -2,9 +2,9 @@
 
 use crate::support::*;
 use millrace_net::NetConfig;
-use millrace_net::wire::api_versions::ApiVersionsRequest;
-use millrace_net::wire::fetch::FetchRequest;
-use millrace_net::wire::produce::ProduceRequest;
+use millrace_wire::api_versions::ApiVersionsRequest;
+use millrace_wire::fetch::FetchRequest;
+use millrace_wire::produce::ProduceRequest;
 
 #[test]
 fn few_connections_are_spread_evenly_across_shards() {

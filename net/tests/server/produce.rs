@@ -2,21 +2,20 @@
 
 use crate::support::*;
 use bytes::Bytes;
-use millrace_engine::api::{Acks, AppendItem};
-use millrace_engine::records::{BatchHeader, crc32c};
-use millrace_engine::rt::{self, sim::Sim};
-use millrace_engine::types::PartitionId;
 use millrace_net::NetConfig;
-use millrace_net::wire::batch::{Batch, BatchBuilder};
-use millrace_net::wire::compress::Compression;
-use millrace_net::wire::create_partitions::{CreatePartitionsRequest, CreatePartitionsTopic};
-use millrace_net::wire::create_topics::{
-    CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
-};
-use millrace_net::wire::init_producer_id::InitProducerIdRequest;
-use millrace_net::wire::list_offsets::ListOffsetsResponse;
-use millrace_net::wire::produce::{PartitionProduceData, ProduceRequest, ProduceResponse};
-use millrace_net::wire::record::Record;
+use millrace_records::{BatchHeader, crc32c};
+use millrace_rt as rt;
+use millrace_rt::sim::Sim;
+use millrace_storage::requests::{Acks, AppendItem};
+use millrace_types::PartitionId;
+use millrace_wire::batch::{Batch, BatchBuilder};
+use millrace_wire::compress::Compression;
+use millrace_wire::create_partitions::{CreatePartitionsRequest, CreatePartitionsTopic};
+use millrace_wire::create_topics::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
+use millrace_wire::init_producer_id::InitProducerIdRequest;
+use millrace_wire::list_offsets::ListOffsetsResponse;
+use millrace_wire::produce::{PartitionProduceData, ProduceRequest, ProduceResponse};
+use millrace_wire::record::Record;
 use std::time::Duration;
 
 #[test]

@@ -4,16 +4,16 @@
 //! The request time quota is not covered, because simulated work takes no time.
 
 use crate::support::*;
-use millrace_engine::rt::{self, Mono};
-use millrace_net::wire::alter_client_quotas::{
+use millrace_rt::{self as rt, Mono};
+use millrace_wire::alter_client_quotas::{
     AlterClientQuotasRequest, AlterClientQuotasResponse, AlterEntryData, OpData,
 };
-use millrace_net::wire::create_topics::{CreatableTopic, CreateTopicsRequest};
-use millrace_net::wire::delete_topics::DeleteTopicsRequest;
-use millrace_net::wire::describe_client_quotas::{
+use millrace_wire::create_topics::{CreatableTopic, CreateTopicsRequest};
+use millrace_wire::delete_topics::DeleteTopicsRequest;
+use millrace_wire::describe_client_quotas::{
     ComponentData, DescribeClientQuotasRequest, EntityData,
 };
-use millrace_net::wire::{Double, ErrorCode, Str, frame};
+use millrace_wire::{Double, ErrorCode, Str, frame};
 use std::time::Duration;
 
 type Names<'a> = &'a [(&'static str, Option<&'static str>)];
@@ -106,7 +106,7 @@ fn throttled_consumer_gets_empty_fetches_and_keeps_its_session() {
         request.session_epoch = 0;
         let first = client.call(&request, 12).await;
         assert!(first.session_id > 0 && first.throttle_time_ms == 0);
-        let read = |response: &millrace_net::wire::fetch::FetchResponse| {
+        let read = |response: &millrace_wire::fetch::FetchResponse| {
             let partitions = response
                 .responses
                 .iter()

@@ -1,16 +1,17 @@
 //! Tests SASL authentication.
 
 use crate::support::*;
-use millrace_engine::api::meta::Command;
-use millrace_engine::api::meta::access::ScramHash;
-use millrace_engine::api::meta::access::users::Keys;
-use millrace_engine::rt;
-use millrace_net::scram::{ClientExchange, new_keys};
-use millrace_net::wire::Hidden;
-use millrace_net::wire::metadata::MetadataRequest;
-use millrace_net::wire::sasl_authenticate::{SaslAuthenticateRequest, SaslAuthenticateResponse};
-use millrace_net::wire::sasl_handshake::SaslHandshakeRequest;
-use millrace_net::{ListenerConfig, Mechanism, NetConfig};
+use millrace_meta::Command;
+use millrace_meta::access::ScramHash;
+use millrace_meta::access::users::Keys;
+use millrace_net::{ListenerConfig, NetConfig};
+use millrace_rt as rt;
+use millrace_security::mechanism::Mechanism;
+use millrace_security::scram::{ClientExchange, new_keys};
+use millrace_wire::Hidden;
+use millrace_wire::metadata::MetadataRequest;
+use millrace_wire::sasl_authenticate::{SaslAuthenticateRequest, SaslAuthenticateResponse};
+use millrace_wire::sasl_handshake::SaslHandshakeRequest;
 use std::time::Duration;
 
 const HASH: ScramHash = ScramHash::Sha256;
@@ -74,7 +75,7 @@ fn only_authenticated_clients_are_served() {
         // The versions are there for everybody.
         assert!(
             client
-                .call_empty(millrace_net::wire::ApiKey::ApiVersions, 3)
+                .call_empty(millrace_wire::ApiKey::ApiVersions, 3)
                 .await
         );
         assert_eq!(log_in(&mut client, "app", "secret").await, (0, 0));
@@ -127,11 +128,7 @@ fn silent_unauthenticated_connections_are_evicted_for_new_ones() {
             if client.last_sent() == 0 {
                 assert_eq!(log_in(&mut client, "app", "secret").await.0, 0);
             }
-            assert!(
-                client
-                    .call_empty(millrace_net::wire::ApiKey::Metadata, 9)
-                    .await
-            );
+            assert!(client.call_empty(millrace_wire::ApiKey::Metadata, 9).await);
         }
     });
 }

@@ -1,16 +1,16 @@
 //! Tests the SCRAM credential APIs, and the ACL APIs with authorization disabled.
 
 use crate::support::*;
-use millrace_net::wire::alter_user_scram_credentials::{
+use millrace_wire::alter_user_scram_credentials::{
     AlterUserScramCredentialsRequest, ScramCredentialDeletion, ScramCredentialUpsertion,
 };
-use millrace_net::wire::create_acls::{AclCreation, CreateAclsRequest};
-use millrace_net::wire::delete_acls::{DeleteAclsFilter, DeleteAclsRequest};
-use millrace_net::wire::describe_acls::DescribeAclsRequest;
-use millrace_net::wire::describe_user_scram_credentials::{
+use millrace_wire::create_acls::{AclCreation, CreateAclsRequest};
+use millrace_wire::delete_acls::{DeleteAclsFilter, DeleteAclsRequest};
+use millrace_wire::describe_acls::DescribeAclsRequest;
+use millrace_wire::describe_user_scram_credentials::{
     DescribeUserScramCredentialsRequest, UserName,
 };
-use millrace_net::wire::{ErrorCode, Hidden};
+use millrace_wire::{ErrorCode, Hidden};
 
 #[test]
 fn acl_apis_respond_as_without_an_authorizer() {

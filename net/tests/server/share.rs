@@ -5,34 +5,34 @@ use crate::support::{
     with_server,
 };
 use millrace_engine::api::{EngineConfig, Limit};
-use millrace_engine::rt;
 use millrace_net::NetConfig;
-use millrace_net::wire::Str;
-use millrace_net::wire::alter_share_group_offsets::{
+use millrace_rt as rt;
+use millrace_wire::Str;
+use millrace_wire::alter_share_group_offsets::{
     AlterShareGroupOffsetsRequest, AlterShareOffset, AlterShareOffsetsTopic,
 };
-use millrace_net::wire::api_versions::ApiVersionsRequest;
-use millrace_net::wire::create_partitions::{CreatePartitionsRequest, CreatePartitionsTopic};
-use millrace_net::wire::delete_groups::DeleteGroupsRequest;
-use millrace_net::wire::delete_share_group_offsets::{
+use millrace_wire::api_versions::ApiVersionsRequest;
+use millrace_wire::create_partitions::{CreatePartitionsRequest, CreatePartitionsTopic};
+use millrace_wire::delete_groups::DeleteGroupsRequest;
+use millrace_wire::delete_share_group_offsets::{
     DeleteShareGroupOffsetsRequest, DeleteShareOffsetsTopic,
 };
-use millrace_net::wire::describe_configs::{DescribeConfigsRequest, DescribeConfigsResource};
-use millrace_net::wire::describe_share_group_offsets::{
+use millrace_wire::describe_configs::{DescribeConfigsRequest, DescribeConfigsResource};
+use millrace_wire::describe_share_group_offsets::{
     DescribeShareGroupOffsetsRequest, ShareOffsetsGroup, ShareOffsetsTopic,
 };
-use millrace_net::wire::find_coordinator::FindCoordinatorRequest;
-use millrace_net::wire::list_groups::ListGroupsRequest;
-use millrace_net::wire::metadata::MetadataRequest;
-use millrace_net::wire::share_acknowledge::{
+use millrace_wire::find_coordinator::FindCoordinatorRequest;
+use millrace_wire::list_groups::ListGroupsRequest;
+use millrace_wire::metadata::MetadataRequest;
+use millrace_wire::share_acknowledge::{
     ShareAcknowledgePartition, ShareAcknowledgeRequest, ShareAcknowledgeTopic,
 };
-use millrace_net::wire::share_fetch::{
+use millrace_wire::share_fetch::{
     AcknowledgementBatch, ShareFetchPartition, ShareFetchRequest, ShareFetchResponse,
     ShareFetchTopic, ShareForgottenTopic,
 };
-use millrace_net::wire::share_group_describe::ShareGroupDescribeRequest;
-use millrace_net::wire::share_group_heartbeat::{
+use millrace_wire::share_group_describe::ShareGroupDescribeRequest;
+use millrace_wire::share_group_heartbeat::{
     ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse,
 };
 use uuid::Uuid;

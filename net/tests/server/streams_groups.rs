@@ -1,11 +1,11 @@
 //! Tests the handlers of streams groups (KIP-1071): internal topics, settings, limits and the feature level.
 
 use crate::support::{Client, Server, configure_group, millis, simulate, with_broker};
-use millrace_engine::api::meta::FeatureLevel;
-use millrace_engine::rt;
+use millrace_meta::FeatureLevel;
 use millrace_net::NetConfig;
-use millrace_net::wire::find_coordinator::FindCoordinatorRequest;
-use millrace_net::wire::streams_group_heartbeat::*;
+use millrace_rt as rt;
+use millrace_wire::find_coordinator::FindCoordinatorRequest;
+use millrace_wire::streams_group_heartbeat::*;
 
 async fn begin(client: &mut Client) {
     client.create_topic("t", 3).await;

@@ -3,22 +3,20 @@
 
 use bytes::Bytes;
 use millrace_engine::api::{Broker, EngineConfig, EngineHandle, Mailboxes, OnFatal};
-use millrace_engine::rt::sim::{Sim, SimConfig};
-use millrace_engine::rt::{self, Class, Joined, Listener, TcpStream};
-use millrace_net::wire::batch::BatchBuilder;
-use millrace_net::wire::create_topics::{CreatableTopic, CreateTopicsRequest};
-use millrace_net::wire::fetch::{FetchPartition, FetchRequest, FetchTopic};
-use millrace_net::wire::incremental_alter_configs::{
+use millrace_net::{Listeners, NetConfig, NetShared, Socket, serve};
+use millrace_rt::sim::{Sim, SimConfig};
+use millrace_rt::{self as rt, Class, Joined, Listener, TcpStream};
+use millrace_wire::batch::BatchBuilder;
+use millrace_wire::create_topics::{CreatableTopic, CreateTopicsRequest};
+use millrace_wire::fetch::{FetchPartition, FetchRequest, FetchTopic};
+use millrace_wire::incremental_alter_configs::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
 };
-use millrace_net::wire::list_offsets::{
-    ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
-};
-use millrace_net::wire::metadata::{MetadataRequest, MetadataRequestTopic};
-use millrace_net::wire::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
-use millrace_net::wire::record::Record;
-use millrace_net::wire::{ApiKey, Request, Str, frame};
-use millrace_net::{Listeners, NetConfig, NetShared, Socket, serve};
+use millrace_wire::list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
+use millrace_wire::metadata::{MetadataRequest, MetadataRequestTopic};
+use millrace_wire::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
+use millrace_wire::record::Record;
+use millrace_wire::{ApiKey, Request, Str, frame};
 use std::future::Future;
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -257,7 +255,7 @@ impl Client {
 
     /// Sends the default value of a request. Returns whether its response could be read.
     pub async fn call_empty(&mut self, key: ApiKey, version: i16) -> bool {
-        use millrace_net::wire as w;
+        use millrace_wire as w;
         // The default produce wants no response.
         fn asking<T: std::any::Any>(request: &mut T, version: i16) {
             if let Some(produce) =

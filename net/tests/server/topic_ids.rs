@@ -2,13 +2,13 @@
 
 use crate::support::*;
 use bytes::Bytes;
-use millrace_engine::api::meta::Command;
+use millrace_meta::Command;
 use millrace_net::NetConfig;
-use millrace_net::wire::Str;
-use millrace_net::wire::delete_topics::{DeleteTopicState, DeleteTopicsRequest};
-use millrace_net::wire::fetch::{FetchRequest, FetchResponse, ForgottenTopic};
-use millrace_net::wire::metadata::MetadataRequestTopic;
-use millrace_net::wire::produce::ProduceRequest;
+use millrace_wire::Str;
+use millrace_wire::delete_topics::{DeleteTopicState, DeleteTopicsRequest};
+use millrace_wire::fetch::{FetchRequest, FetchResponse, ForgottenTopic};
+use millrace_wire::metadata::MetadataRequestTopic;
+use millrace_wire::produce::ProduceRequest;
 use uuid::Uuid;
 
 const UNKNOWN_TOPIC_ID: i16 = 100;

@@ -1,14 +1,14 @@
 //! Tests CreateTopics, DeleteTopics and CreatePartitions.
 
 use crate::support::*;
-use millrace_net::wire::Str;
-use millrace_net::wire::config_codes::source;
-use millrace_net::wire::create_partitions::{CreatePartitionsRequest, CreatePartitionsTopic};
-use millrace_net::wire::create_topics::{
+use millrace_wire::Str;
+use millrace_wire::config_codes::source;
+use millrace_wire::create_partitions::{CreatePartitionsRequest, CreatePartitionsTopic};
+use millrace_wire::create_topics::{
     CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
     CreateTopicsResponse,
 };
-use millrace_net::wire::delete_topics::{DeleteTopicState, DeleteTopicsRequest};
+use millrace_wire::delete_topics::{DeleteTopicState, DeleteTopicsRequest};
 use uuid::Uuid;
 
 fn new_topic(name: &'static str, partitions: i32, factor: i16) -> CreatableTopic {

@@ -2,32 +2,30 @@
 
 use crate::support::{Client, ask, batch, fetch, millis, named, produce, with_broker};
 use bytes::{Bytes, BytesMut};
-use millrace_engine::records::{BatchHeader, CRC_START, crc32c};
-use millrace_engine::rt;
-use millrace_net::wire::add_offsets_to_txn::AddOffsetsToTxnRequest;
-use millrace_net::wire::add_partitions_to_txn::{
+use millrace_records::{BatchHeader, CRC_START, crc32c};
+use millrace_rt as rt;
+use millrace_wire::add_offsets_to_txn::AddOffsetsToTxnRequest;
+use millrace_wire::add_partitions_to_txn::{
     AddPartitionsToTxnRequest, AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
 };
-use millrace_net::wire::api_versions::ApiVersionsRequest;
-use millrace_net::wire::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
-use millrace_net::wire::describe_producers::{
-    DescribeProducersRequest, ProducerState, TopicRequest,
-};
-use millrace_net::wire::describe_transactions::DescribeTransactionsRequest;
-use millrace_net::wire::end_txn::{EndTxnRequest, EndTxnResponse};
-use millrace_net::wire::find_coordinator::FindCoordinatorRequest;
-use millrace_net::wire::incremental_alter_configs::{
+use millrace_wire::api_versions::ApiVersionsRequest;
+use millrace_wire::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
+use millrace_wire::describe_producers::{DescribeProducersRequest, ProducerState, TopicRequest};
+use millrace_wire::describe_transactions::DescribeTransactionsRequest;
+use millrace_wire::end_txn::{EndTxnRequest, EndTxnResponse};
+use millrace_wire::find_coordinator::FindCoordinatorRequest;
+use millrace_wire::incremental_alter_configs::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
 };
-use millrace_net::wire::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
-use millrace_net::wire::list_transactions::ListTransactionsRequest;
-use millrace_net::wire::offset_fetch::{
+use millrace_wire::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
+use millrace_wire::list_transactions::ListTransactionsRequest;
+use millrace_wire::offset_fetch::{
     OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopic,
 };
-use millrace_net::wire::txn_offset_commit::{
+use millrace_wire::txn_offset_commit::{
     TxnOffsetCommitRequest, TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
 };
-use millrace_net::wire::write_txn_markers::{
+use millrace_wire::write_txn_markers::{
     WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest,
 };
 

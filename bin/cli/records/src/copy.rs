@@ -2,13 +2,13 @@
 
 use crate::expiry::Expiry;
 use crate::reader::Reader;
+use millrace_client::producer::Producer;
+use millrace_client::{ClientError, Cluster, IsolationLevel};
 use millrace_common::command::interrupt;
 use millrace_common::failure::Failure;
 use millrace_common::position::TopicRange;
-use millrace_net::client::producer::Producer;
-use millrace_net::client::{ClientError, Cluster, IsolationLevel};
-use millrace_net::wire::record::Record;
 use millrace_perf::progress::{Counter, Progress, Sample};
+use millrace_wire::record::Record;
 use std::ops::ControlFlow;
 
 /// Upper bounds for the framing of a batch, and of a record or header.

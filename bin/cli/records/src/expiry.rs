@@ -1,10 +1,10 @@
 //! Rejects records that are so old that their topic's retention would delete them right after they are written.
 
+use millrace_client::admin::{self, TopicConfigEntry};
+use millrace_client::{ClientError, Cluster};
 use millrace_common::failure::Failure;
-use millrace_net::client::admin::{self, TopicConfigEntry};
-use millrace_net::client::{ClientError, Cluster};
-use millrace_net::wire::ErrorCode;
 use millrace_plumbing::time::{time_text, wall_ms};
+use millrace_wire::ErrorCode;
 
 /// Kafka's default, which is assumed for a topic whose configs the user may not describe.
 const RETENTION_MS_DEFAULT: i64 = 7 * millrace_plumbing::time::DAY_MS;

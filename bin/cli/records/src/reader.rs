@@ -1,13 +1,13 @@
 //! Reads offset ranges of several topics, in order within each partition. Follows leader changes and retention.
 
 use crate::stable;
+use millrace_client::fetcher::{Fetcher, is_out_of_range};
+use millrace_client::offsets::{self, OffsetSpec};
+use millrace_client::{ClientError, Cluster, IsolationLevel};
 use millrace_common::command::interrupt;
 use millrace_common::failure::Failure;
 use millrace_common::position::{PartitionOffsets, TopicRange};
-use millrace_net::client::fetcher::{Fetcher, is_out_of_range};
-use millrace_net::client::offsets::{self, OffsetSpec};
-use millrace_net::client::{ClientError, Cluster, IsolationLevel};
-use millrace_net::wire::record::Record;
+use millrace_wire::record::Record;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::ControlFlow;
 use std::time::{Duration, Instant};

@@ -1,17 +1,17 @@
 //! Schemas for `produce` and `consume`. They are read from `_schemas`, so the commands need no second address or login.
 
 use super::reader::Reader;
+use millrace_client::{Cluster, IsolationLevel, admin};
 use millrace_common::command::bootstrap::Bootstrap;
 use millrace_common::failure::Failure;
 use millrace_common::position::{Logs, TopicRange};
-use millrace_common::user_input::visible;
-use millrace_engine::records::schema_tags::{RecordPart, SchemaTag};
-use millrace_net::client::{Cluster, IsolationLevel, admin};
-use millrace_net::wire::ErrorCode;
-use millrace_net::wire::record::Record;
+use millrace_plumbing::text::visible;
+use millrace_records::schema_tags::{RecordPart, SchemaTag};
 use millrace_registry::codec::{Codec, Codecs, Lookup, split_tag, subject_of};
 use millrace_registry::{State, TOPIC};
 use millrace_schema::types::{STACK_BYTES, TEXT_BYTES_MAX};
+use millrace_wire::ErrorCode;
+use millrace_wire::record::Record;
 use std::collections::{HashMap, HashSet};
 use std::io::Read;
 use std::ops::ControlFlow;

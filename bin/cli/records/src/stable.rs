@@ -1,9 +1,9 @@
 //! Finds an open transaction that hides a part of an offset range from a `read_committed` consumer.
 
+use millrace_client::{Cluster, IsolationLevel};
 use millrace_common::command::interrupt;
 use millrace_common::failure::Failure;
 use millrace_common::position::{Logs, TopicRange};
-use millrace_net::client::{Cluster, IsolationLevel};
 use std::time::{Duration, Instant};
 
 /// How long a command waits for the transactions in its range to end.

@@ -4,10 +4,11 @@
 
 use millrace_common::command::output::{Output, json_lines};
 use millrace_common::failure::Failure;
-use millrace_common::units::{HostPort, peer_address};
-use millrace_common::user_input::{visible, visible_path};
+use millrace_common::units::peer_address;
+use millrace_common::user_input::visible_path;
 use millrace_engine::api::{NODE_NAME, PeerIdentity};
-use millrace_plumbing::text::decode;
+use millrace_plumbing::host_port::HostPort;
+use millrace_plumbing::text::{decode, visible};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
     Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256,

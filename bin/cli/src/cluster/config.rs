@@ -2,14 +2,14 @@
 
 use crate::group::shown;
 use crate::table::table;
+use millrace_client::{ClientError, Cluster, admin};
 use millrace_common::command::bootstrap::Bootstrap;
 use millrace_common::command::key_value;
 use millrace_common::command::output::{Output, json_lines};
 use millrace_common::failure::Failure;
-use millrace_engine::api::meta::config::{Note, broker_config_defs, dynamic_warning, notes};
-use millrace_net::client::{ClientError, Cluster, admin};
-use millrace_net::wire::config_codes::{operation, resource, source};
-use millrace_net::wire::incremental_alter_configs::{
+use millrace_meta::config::{Note, broker_config_defs, dynamic_warning, notes};
+use millrace_wire::config_codes::{operation, resource, source};
+use millrace_wire::incremental_alter_configs::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
 };
 use serde_json::json;

@@ -1,13 +1,13 @@
 //! `millrace cluster drain`, `remove` and `replace`: start the departure of a node, and show its progress.
 
 use super::operate::{self, Pending};
+use millrace_client::Cluster;
 use millrace_client_manage::operations;
 use millrace_common::command::bootstrap::Bootstrap;
 use millrace_common::command::output::Output;
 use millrace_common::failure::Failure;
-use millrace_engine::api::meta::operations::Departure;
 use millrace_engine::api::{ClusterRequest, ClusterResponse, DepartureProgress};
-use millrace_net::client::Cluster;
+use millrace_meta::operations::Departure;
 use serde_json::json;
 use std::collections::BTreeSet;
 

@@ -2,9 +2,9 @@
 
 use crate::group::shown;
 use crate::table::table;
+use millrace_client::description::{self, ClusterDescription};
 use millrace_common::command::bootstrap::Bootstrap;
 use millrace_common::failure::Failure;
-use millrace_net::client::description::{self, ClusterDescription};
 use serde_json::json;
 use std::io::{self, Write};
 
@@ -72,7 +72,7 @@ fn print(cluster: &ClusterDescription, json: bool, out: &mut impl Write) -> io::
 #[cfg(test)]
 mod tests {
     use super::*;
-    use millrace_net::client::description::{BrokerDescription, QuorumInfo};
+    use millrace_client::description::{BrokerDescription, QuorumInfo};
 
     fn printed(quorum: Option<QuorumInfo>, json: bool) -> String {
         let cluster = ClusterDescription {

@@ -2,8 +2,8 @@
 
 use millrace_common::config::MEMORY_PER_SHARD_BYTES_MIN;
 use millrace_common::failure::Failure;
-use millrace_common::units::PEER_PORT;
 use millrace_common::user_input::visible_path;
+use millrace_engine::api::PEER_PORT;
 use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};

@@ -2,13 +2,13 @@
 
 use super::operate::{self, WAITING_LINES_MAX, node_list};
 use crate::table::table;
+use millrace_client::Cluster;
 use millrace_common::command::bootstrap::Bootstrap;
 use millrace_common::command::output::{Output, json_lines};
 use millrace_common::failure::Failure;
-use millrace_common::units::ByteSize;
-use millrace_engine::api::meta::operations::BalancerSettings;
 use millrace_engine::api::{ClusterProgress, ClusterRequest, ClusterResponse};
-use millrace_net::client::Cluster;
+use millrace_meta::operations::BalancerSettings;
+use millrace_plumbing::byte_size::ByteSize;
 use serde_json::json;
 use std::io::{self, Write};
 

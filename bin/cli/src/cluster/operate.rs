@@ -1,13 +1,13 @@
 //! What the commands for cluster operations share: their requests, and the progress that they show while they wait.
 
+use millrace_client::{ClientError, Cluster};
 use millrace_client_manage::operations;
 use millrace_common::command::interrupt;
 use millrace_common::command::output::Output;
 use millrace_common::failure::Failure;
-use millrace_common::units::ByteSize;
 use millrace_engine::api::{ClusterProgress, ClusterRequest, ClusterResponse};
-use millrace_net::client::{ClientError, Cluster};
-use millrace_net::wire::ErrorCode;
+use millrace_plumbing::byte_size::ByteSize;
+use millrace_wire::ErrorCode;
 use std::time::{Duration, Instant};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);

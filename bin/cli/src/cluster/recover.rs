@@ -8,8 +8,8 @@ use millrace_common::host::io_backend::BackendArgs;
 use millrace_common::lock;
 use millrace_common::user_input::visible_path;
 use millrace_engine::api::ClusterRequest;
-use millrace_engine::offline::recover::{self, StoredMetadata};
-use millrace_engine::rt;
+use millrace_meta::offline::OfflineMetadata as StoredMetadata;
+use millrace_rt as rt;
 use serde_json::json;
 use std::path::{Path, PathBuf};
 
@@ -68,7 +68,7 @@ pub fn run(args: &Args) -> Result<(), Failure> {
     if !args.write {
         return args.output.note("The newest metadata has the highest term and, among equals, the highest version. Nothing was changed.");
     }
-    run_offline(dir, recover::recover(dir, &stored))?;
+    run_offline(dir, millrace_meta::quorum_recovery::recover(dir, &stored))?;
     if image
         .topics()
         .any(|topic| topic.config.remote_storage_enable)
@@ -106,7 +106,7 @@ fn stop_waiting(args: &Args) -> Result<(), Failure> {
 }
 
 fn read(dir: &Path) -> Result<StoredMetadata, Failure> {
-    run_offline(dir, recover::read(dir))?.ok_or_else(|| {
+    run_offline(dir, millrace_meta::offline::read(dir))?.ok_or_else(|| {
         Failure::new(format!("{} has no metadata", visible_path(dir)))
             .with_advice("Name the first data directory of a surviving node.")
     })
@@ -114,7 +114,7 @@ fn read(dir: &Path) -> Result<StoredMetadata, Failure> {
 
 fn run_offline<T>(
     dir: &Path,
-    step: impl std::future::Future<Output = Result<T, millrace_engine::api::meta::MetaError>>,
+    step: impl std::future::Future<Output = Result<T, millrace_meta::MetaError>>,
 ) -> Result<T, Failure> {
     let result = rt::run_one(step)
         .map_err(|error| Failure::new(format!("cannot start an executor: {error}")))?;

@@ -7,12 +7,12 @@ mod tests;
 mod text;
 
 use assessment::{Health, assess};
+use millrace_client::dial::Access;
+use millrace_client::{ClientError, Cluster};
 use millrace_client_manage::status::{self, ClusterObservations, NodeContact};
 use millrace_client_manage::tier;
 use millrace_common::command::bootstrap::{Bootstrap, to_failure};
 use millrace_common::failure::Failure;
-use millrace_net::client::{ClientError, Cluster};
-use millrace_net::dial::Access;
 use std::io::{self, Write};
 use std::time::{Duration, Instant};
 

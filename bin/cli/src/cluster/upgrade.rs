@@ -2,12 +2,12 @@
 
 use super::operate::rejected;
 use crate::prompt;
+use millrace_client::feature_level::{self, FeatureLevels};
+use millrace_client::{ClientError, Cluster};
 use millrace_common::command::bootstrap::Bootstrap;
 use millrace_common::command::output::Output;
 use millrace_common::failure::Failure;
-use millrace_engine::api::meta::FeatureLevel;
-use millrace_net::client::feature_level::{self, FeatureLevels};
-use millrace_net::client::{ClientError, Cluster};
+use millrace_meta::FeatureLevel;
 use serde_json::json;
 use std::collections::BTreeSet;
 

@@ -2,11 +2,11 @@
 
 use super::topics::{self, SelectedPartitions, TopicSelector};
 use super::{counted, first_of, share};
+use millrace_client::groups::{self, GroupLookup, GroupOffsets, TopicPartition};
+use millrace_client::shares;
 use millrace_common::command::bootstrap::Bootstrap;
 use millrace_common::command::output::Output;
 use millrace_common::failure::{Failure, each};
-use millrace_net::client::groups::{self, GroupLookup, GroupOffsets, TopicPartition};
-use millrace_net::client::shares;
 use serde_json::json;
 use std::collections::BTreeSet;
 

@@ -3,17 +3,17 @@
 use super::topics::{self, OffsetRange};
 use super::{counted, number, share, shown};
 use crate::table::table;
+use millrace_client::Cluster;
+use millrace_client::assignment::Assignment;
+use millrace_client::groups::{
+    self, GroupDescription, GroupListing, GroupLookup, GroupMember, TopicPartition,
+};
+use millrace_client::shares::SHARE;
 use millrace_client_manage::caught_up;
 use millrace_common::command::bootstrap::Bootstrap;
 use millrace_common::failure::{Failure, each};
 use millrace_common::model::{self, GroupOffset};
-use millrace_net::client::Cluster;
-use millrace_net::client::assignment::Assignment;
-use millrace_net::client::groups::{
-    self, GroupDescription, GroupListing, GroupLookup, GroupMember, TopicPartition,
-};
-use millrace_net::client::shares::SHARE;
-use millrace_net::wire::ErrorCode;
+use millrace_wire::ErrorCode;
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
@@ -362,8 +362,8 @@ fn print_state(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use millrace_common::units::HostPort;
-    use millrace_net::client::groups::Coordinator;
+    use millrace_client::groups::Coordinator;
+    use millrace_plumbing::host_port::HostPort;
 
     fn assigned(topics: &[(&str, &[i32])]) -> Option<Assignment> {
         let topic = |(t, p): &(&str, &[i32])| (t.to_string(), p.iter().copied().collect());

@@ -1,14 +1,14 @@
 //! The total lag of many groups, from batched requests.
 
 use crate::survey::{LogRanges, Survey};
+use millrace_client::Cluster;
+use millrace_client::groups::{self, GroupListing, GroupOffsets, TopicPartition};
+use millrace_client::shares::{self, SHARE};
 use millrace_client_manage::caught_up;
 use millrace_common::command::coordinators;
 use millrace_common::model;
-use millrace_net::client::Cluster;
-use millrace_net::client::groups::{self, GroupListing, GroupOffsets, TopicPartition};
-use millrace_net::client::shares::{self, SHARE};
-use millrace_net::wire::Str;
-use millrace_net::wire::offset_fetch::{OffsetFetchRequest, OffsetFetchRequestGroup};
+use millrace_wire::Str;
+use millrace_wire::offset_fetch::{OffsetFetchRequest, OffsetFetchRequestGroup};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 

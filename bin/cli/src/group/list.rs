@@ -6,10 +6,10 @@ use super::lag::{self, Lags};
 use super::{first_of, number, shown};
 use crate::table::table;
 use crate::visibility;
+use millrace_client::groups::{self, GroupListing};
 use millrace_common::command::bootstrap::Bootstrap;
 use millrace_common::failure::Failure;
 use millrace_common::model::GroupSummary;
-use millrace_net::client::groups::{self, GroupListing};
 use serde_json::json;
 use std::io::Write;
 

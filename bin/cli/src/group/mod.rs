@@ -8,8 +8,8 @@ mod reset;
 mod share;
 mod topics;
 
+use millrace_client::ClientError;
 use millrace_common::failure::Failure;
-use millrace_net::client::ClientError;
 use std::io;
 
 #[derive(clap::Args)]

@@ -5,14 +5,13 @@
 use super::topics::{self, SelectedPartitions, TopicSelector};
 use super::{counted, first_of, number, share, shown};
 use crate::table::table;
+use millrace_client::groups::{self, GroupLookup, GroupOffsets, TopicPartition};
+use millrace_client::offsets::OffsetSpec;
+use millrace_client::positions::{self, LogPosition};
+use millrace_client::{Cluster, shares};
 use millrace_common::command::bootstrap::Bootstrap;
 use millrace_common::command::output::{Output, json_lines};
 use millrace_common::failure::Failure;
-use millrace_net::client::Cluster;
-use millrace_net::client::groups::{self, GroupLookup, GroupOffsets, TopicPartition};
-use millrace_net::client::offsets::OffsetSpec;
-use millrace_net::client::positions::{self, LogPosition};
-use millrace_net::client::shares;
 use millrace_plumbing::time::{parse_duration, parse_time};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};

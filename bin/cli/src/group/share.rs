@@ -2,10 +2,10 @@
 
 use super::{number, shown, topics};
 use crate::table::table;
+use millrace_client::groups::{GroupListing, GroupLookup, TopicPartition};
+use millrace_client::shares::{self, ShareMember, ShareOffset};
+use millrace_client::{ClientError, Cluster};
 use millrace_common::failure::Failure;
-use millrace_net::client::groups::{GroupListing, GroupLookup, TopicPartition};
-use millrace_net::client::shares::{self, ShareMember, ShareOffset};
-use millrace_net::client::{ClientError, Cluster};
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::io::{self, Write};

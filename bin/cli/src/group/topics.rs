@@ -2,10 +2,10 @@
 //!
 //! A topic that is named both with and without partitions selects the whole topic.
 
-use millrace_net::client::groups::TopicPartition;
-use millrace_net::client::offsets::{self, OffsetSpec};
-use millrace_net::client::{ClientError, Cluster, IsolationLevel};
-use millrace_net::wire::ErrorCode;
+use millrace_client::groups::TopicPartition;
+use millrace_client::offsets::{self, OffsetSpec};
+use millrace_client::{ClientError, Cluster, IsolationLevel};
+use millrace_wire::ErrorCode;
 use std::collections::{BTreeMap, BTreeSet};
 use std::str::FromStr;
 

@@ -7,10 +7,10 @@ use bytes::Bytes;
 use millrace_common::config::data_dirs::expand;
 use millrace_common::failure::Failure;
 use millrace_engine::offline::inspect::dump::{EntryKind, Item, dump};
-use millrace_engine::records::{BatchHeader, Codec};
-use millrace_engine::rt;
 use millrace_formats::record::Format;
-use millrace_net::wire::batch::Batch;
+use millrace_records::{BatchHeader, Codec};
+use millrace_rt as rt;
+use millrace_wire::batch::Batch;
 use serde_json::json;
 use std::io::{self, Write};
 use std::path::{Component, Path, PathBuf};
@@ -422,8 +422,8 @@ impl<'a, W: Write> Printer<'a, W> {
 mod tests {
     use super::*;
     use millrace_engine::offline::inspect::dump::CommitHeader;
-    use millrace_engine::records::build;
-    use millrace_engine::types::JournalSequence;
+    use millrace_records::build;
+    use millrace_types::JournalSequence;
 
     /// The records that are exported from a journal file with a commit of one record for each of the generations 2 and 3.
     fn exported(dir_name: &str) -> usize {

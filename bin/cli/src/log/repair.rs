@@ -9,9 +9,9 @@ use millrace_engine::offline::inspect::repair::{
     AcceptLoss, Consent, RepairError, Repaired, repair,
 };
 use millrace_engine::offline::inspect::require_data_directory;
-use millrace_engine::rt;
-use millrace_engine::types::Offset;
 use millrace_perf::progress::Progress;
+use millrace_rt as rt;
+use millrace_types::Offset;
 use serde_json::json;
 use std::io::{self, Write};
 use std::path::PathBuf;

@@ -1,6 +1,6 @@
 //! The transaction markers in the files of an export, which decide whether a transactional batch was committed.
 
-use millrace_engine::records::{BatchHeader, control};
+use millrace_records::{BatchHeader, control};
 use std::collections::{BTreeMap, HashMap};
 use std::io;
 

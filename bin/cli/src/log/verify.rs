@@ -4,9 +4,9 @@ use super::DirArgs;
 use crate::disk_progress;
 use millrace_common::command::output::{Output, json_lines};
 use millrace_common::failure::Failure;
-use millrace_common::units::ByteSize;
 use millrace_engine::offline::inspect::{self, Finding, Level, Subject, Summary};
-use millrace_engine::rt;
+use millrace_plumbing::byte_size::ByteSize;
+use millrace_rt as rt;
 use serde_json::json;
 use std::io::{self, Write};
 

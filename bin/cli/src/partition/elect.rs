@@ -4,7 +4,7 @@ use millrace_client_manage::operations;
 use millrace_common::command::bootstrap::Bootstrap;
 use millrace_common::command::output::Output;
 use millrace_common::failure::Failure;
-use millrace_net::wire::ErrorCode;
+use millrace_wire::ErrorCode;
 use serde_json::json;
 
 #[derive(clap::Args)]

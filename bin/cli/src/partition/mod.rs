@@ -4,8 +4,8 @@ mod elect;
 mod plan_file;
 mod reassign;
 
+use millrace_client::Cluster;
 use millrace_common::failure::Failure;
-use millrace_net::client::Cluster;
 
 #[derive(clap::Args)]
 pub struct Args {

@@ -2,7 +2,8 @@
 
 use millrace_client_manage::operations::TopicPartition;
 use millrace_common::failure::Failure;
-use millrace_common::user_input::{decode, visible_path};
+use millrace_common::user_input::visible_path;
+use millrace_plumbing::text::decode;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::io::Read;

@@ -2,13 +2,13 @@
 
 use super::plan_file::{self, Plan};
 use crate::cluster::operate::{self, Pending, node_list};
+use millrace_client::{Cluster, description, feature_level};
 use millrace_client_manage::operations::{self, PartitionResults};
 use millrace_common::command::bootstrap::Bootstrap;
 use millrace_common::command::output::Output;
 use millrace_common::failure::Failure;
-use millrace_engine::types::core_ids::node_of_core;
-use millrace_net::client::{Cluster, description, feature_level};
-use millrace_net::wire::ErrorCode;
+use millrace_types::core_ids::node_of_core;
+use millrace_wire::ErrorCode;
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;

@@ -3,11 +3,10 @@
 use super::file::read;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use millrace_client::dial::{PASSWORD_VARIABLE, read_password};
 use millrace_common::command::bootstrap::to_failure;
 use millrace_common::failure::Failure;
-use millrace_common::user_input::visible;
-use millrace_net::dial::{PASSWORD_VARIABLE, read_password};
-use millrace_plumbing::text::strip_bom;
+use millrace_plumbing::text::{strip_bom, visible};
 use millrace_security::http_client::{HttpClient, HttpError, HttpResponse, Identity};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use reqwest::Method;

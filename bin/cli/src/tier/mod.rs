@@ -4,10 +4,10 @@ mod restore;
 mod status;
 mod verify;
 
+use millrace_client::Cluster;
+use millrace_client::dial::Timeouts;
 use millrace_common::command::bootstrap::{Bootstrap, to_failure};
 use millrace_common::failure::Failure;
-use millrace_net::client::Cluster;
-use millrace_net::dial::Timeouts;
 use std::time::Duration;
 
 /// As in `millrace cluster status`.

@@ -5,8 +5,8 @@ use millrace_client_manage::tier;
 use millrace_common::command::bootstrap::Bootstrap;
 use millrace_common::command::output::Output;
 use millrace_common::failure::Failure;
-use millrace_engine::tier::status::{RestoreOptions, RestoreProgress, RestoreReport};
 use millrace_perf::progress::{Progress, Sample};
+use millrace_tier::status::{RestoreOptions, RestoreProgress, RestoreReport};
 use std::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_secs(3600);

@@ -5,9 +5,9 @@ use millrace_client_manage::tier;
 use millrace_common::command::bootstrap::Bootstrap;
 use millrace_common::command::output::json_lines;
 use millrace_common::failure::Failure;
-use millrace_common::units::ByteSize;
-use millrace_engine::tier::status::{TierStatus, TopicStatus};
+use millrace_plumbing::byte_size::ByteSize;
 use millrace_plumbing::time::time_text;
+use millrace_tier::status::{TierStatus, TopicStatus};
 use std::io::{self, Write};
 
 const DAY_MINUTES: u64 = 24 * 60;

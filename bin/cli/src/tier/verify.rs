@@ -4,8 +4,8 @@ use millrace_client_manage::tier;
 use millrace_common::command::bootstrap::Bootstrap;
 use millrace_common::command::output::Output;
 use millrace_common::failure::Failure;
-use millrace_common::units::ByteSize;
-use millrace_engine::tier::status::VerifyReport;
+use millrace_plumbing::byte_size::ByteSize;
+use millrace_tier::status::VerifyReport;
 use std::time::Duration;
 
 /// The broker responds at the end, and may have to download terabytes.

@@ -8,19 +8,19 @@ use crate::group::counted;
 use millrace_cli_records::copy::{Limits, copy_records};
 use millrace_cli_records::expiry::{Expiry, config_value, visible_configs};
 use millrace_cli_records::stable::wait_for_transactions;
+use millrace_client::admin::{self, TopicConfigEntry};
+use millrace_client::cluster::TopicMetadata;
+use millrace_client::producer::{Producer, ProducerOptions};
+use millrace_client::{ClientError, Cluster, IsolationLevel};
 use millrace_common::command::bootstrap::Bootstrap;
 use millrace_common::command::interrupt;
 use millrace_common::command::key_value;
 use millrace_common::command::output::Output;
 use millrace_common::failure::Failure;
 use millrace_common::position::{self, Logs, Position, TopicRange};
-use millrace_engine::api::meta::config::RETENTION_SETTINGS;
-use millrace_net::client::admin::{self, TopicConfigEntry};
-use millrace_net::client::cluster::TopicMetadata;
-use millrace_net::client::producer::{Producer, ProducerOptions};
-use millrace_net::client::{ClientError, Cluster, IsolationLevel};
-use millrace_net::wire::ErrorCode;
-use millrace_net::wire::compress::Compression;
+use millrace_meta::config::RETENTION_SETTINGS;
+use millrace_wire::ErrorCode;
+use millrace_wire::compress::Compression;
 use serde_json::json;
 
 #[derive(clap::Args)]

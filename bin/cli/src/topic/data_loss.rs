@@ -1,9 +1,9 @@
 //! The flag that overrides the protection of internal topics.
 
+use millrace_client::Cluster;
 use millrace_common::command::bootstrap::Bootstrap;
 use millrace_common::failure::Failure;
-use millrace_engine::api::meta::internal_topics::OVERRIDE_CLIENT_ID;
-use millrace_net::client::Cluster;
+use millrace_meta::internal_topics::OVERRIDE_CLIENT_ID;
 
 #[derive(clap::Args)]
 pub struct DataLossOverride {

@@ -2,16 +2,16 @@
 
 use super::data_loss::DataLossOverride;
 use crate::table::table;
+use millrace_client::{BROKER_TIMEOUT_MS, ClientError, Cluster, IsolationLevel};
 use millrace_common::command::bootstrap::Bootstrap;
 use millrace_common::command::output::{Output, json_lines};
 use millrace_common::failure::Failure;
 use millrace_common::position::{Logs, PartitionOffsets, Position};
-use millrace_net::client::{BROKER_TIMEOUT_MS, ClientError, Cluster, IsolationLevel};
-use millrace_net::wire::delete_records::{
+use millrace_plumbing::time::wall_ms;
+use millrace_wire::delete_records::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
 };
-use millrace_net::wire::{ErrorCode, Str};
-use millrace_plumbing::time::wall_ms;
+use millrace_wire::{ErrorCode, Str};
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::io::{self, Write};

@@ -3,15 +3,14 @@
 use super::summary::{Figures, size_text};
 use crate::survey::Survey;
 use crate::table::table;
+use millrace_client::cluster::TopicMetadata;
+use millrace_client::offsets::{self, OffsetSpec};
+use millrace_client::{Cluster, IsolationLevel, admin};
 use millrace_common::command::bootstrap::Bootstrap;
 use millrace_common::command::output::{Output, json_lines};
 use millrace_common::failure::{Failure, each};
 use millrace_common::model::{PartitionSummary, TopicSummary};
-use millrace_engine::types::base64url;
-use millrace_net::client::admin;
-use millrace_net::client::cluster::TopicMetadata;
-use millrace_net::client::offsets::{self, OffsetSpec};
-use millrace_net::client::{Cluster, IsolationLevel};
+use millrace_types::base64url;
 use std::collections::BTreeMap;
 use std::io::{self, Write};
 

@@ -1,11 +1,11 @@
 //! The connection flags for the destination of `millrace topic copy`. The source's credentials are never sent to another cluster.
 
 use clap::{Args, FromArgMatches};
+use millrace_client::Cluster;
+use millrace_client::dial::LoginFlags;
 use millrace_common::command::bootstrap::Bootstrap;
 use millrace_common::failure::Failure;
-use millrace_common::units::HostPort;
-use millrace_net::client::Cluster;
-use millrace_net::dial::LoginFlags;
+use millrace_plumbing::host_port::HostPort;
 use std::ffi::OsString;
 use std::path::PathBuf;
 

@@ -1,13 +1,13 @@
 //! Checks that no principal can read the copy of a topic unless it can read the source. Superusers are not compared.
 
+use millrace_client::{ClientError, Cluster, admin};
 use millrace_common::failure::Failure;
-use millrace_common::user_input::visible;
-use millrace_engine::api::meta::access::acls::ANY;
-use millrace_engine::api::meta::access::{Operation, Resource};
+use millrace_meta::access::acls::ANY;
+use millrace_meta::access::{Operation, Resource};
 use millrace_net::acl_codes::{self, operation_code, permission_code, resource_code};
-use millrace_net::client::{ClientError, Cluster, admin};
-use millrace_net::wire::ErrorCode;
-use millrace_net::wire::describe_acls::{AclDescription, DescribeAclsRequest};
+use millrace_plumbing::text::visible;
+use millrace_wire::ErrorCode;
+use millrace_wire::describe_acls::{AclDescription, DescribeAclsRequest};
 
 const ANY_USER: &str = "User:*";
 const OPEN_WITHOUT_ACLS: &str = "allow.everyone.if.no.acl.found";

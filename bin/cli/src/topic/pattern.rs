@@ -1,8 +1,8 @@
 //! Selects topics by regular expression. A pattern has to match the entire name, as in Kafka.
 
+use millrace_client::Cluster;
 use millrace_common::failure::Failure;
-use millrace_engine::api::meta::internal_topics::InternalTopic;
-use millrace_net::client::Cluster;
+use millrace_meta::internal_topics::InternalTopic;
 use regex::RegexSet;
 
 pub fn compile(patterns: &[String]) -> Result<RegexSet, Failure> {

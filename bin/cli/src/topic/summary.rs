@@ -1,10 +1,10 @@
 //! The record counts and sizes of topics and their partitions.
 
 use crate::survey::{LogRanges, ReplicaSizes, Survey};
+use millrace_client::Cluster;
+use millrace_client::cluster::TopicMetadata;
 use millrace_common::model::{PartitionSummary, TopicSummary};
-use millrace_common::units::ByteSize;
-use millrace_net::client::Cluster;
-use millrace_net::client::cluster::TopicMetadata;
+use millrace_plumbing::byte_size::ByteSize;
 
 pub struct Figures {
     ranges: LogRanges,

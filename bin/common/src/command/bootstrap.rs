@@ -2,9 +2,9 @@
 
 use super::interrupt;
 use crate::failure::Failure;
-use crate::units::HostPort;
-use millrace_net::client::{ClientError, Cluster};
-use millrace_net::dial::{Access, ActionableError, LoginFlags};
+use millrace_client::dial::{Access, ActionableError, LoginFlags};
+use millrace_client::{ClientError, Cluster};
+use millrace_plumbing::host_port::HostPort;
 use std::time::Duration;
 
 /// The deadline of a command: enough for a broker to restart, or for the metadata quorum to elect a leader.

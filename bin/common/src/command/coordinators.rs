@@ -1,11 +1,11 @@
 //! Finds the coordinators of groups, in one request if the broker supports that.
 
-use crate::units::HostPort;
-use millrace_net::client::groups::Coordinator;
-use millrace_net::client::requests::{CoordinatorType, find_coordinator};
-use millrace_net::client::{ClientError, Cluster};
-use millrace_net::wire::find_coordinator::FindCoordinatorRequest;
-use millrace_net::wire::{ErrorCode, Str};
+use millrace_client::groups::Coordinator;
+use millrace_client::requests::{CoordinatorType, find_coordinator};
+use millrace_client::{ClientError, Cluster};
+use millrace_plumbing::host_port::HostPort;
+use millrace_wire::find_coordinator::FindCoordinatorRequest;
+use millrace_wire::{ErrorCode, Str};
 
 /// The first version of FindCoordinator that takes several keys.
 const BATCHED_VERSION: i16 = 4;

@@ -5,8 +5,8 @@
 
 use super::Config;
 use crate::failure::Failure;
-use crate::user_input::visible;
-use millrace_engine::rt;
+use millrace_plumbing::text::visible;
+use millrace_rt as rt;
 use std::io;
 use std::path::Path;
 

@@ -4,9 +4,10 @@
 
 use crate::failure::Failure;
 use crate::host::{self, disk};
-use crate::user_input::{IN_USE, check_path, visible, visible_path};
-use millrace_engine::api::meta::FeatureLevel;
-use millrace_engine::types::limits::DATA_DIRS_MAX;
+use crate::user_input::{IN_USE, check_path, visible_path};
+use millrace_meta::FeatureLevel;
+use millrace_plumbing::text::visible;
+use millrace_types::limits::DATA_DIRS_MAX;
 use serde::de::{Error, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use std::fmt;

@@ -1,8 +1,9 @@
 //! The defaults of `--dev`: a small broker for tests. Durability is unchanged.
 
 use super::{MEMORY_PER_SHARD_BYTES_MIN, Settings};
-use crate::units::{ByteSize, NameValue, NameValues};
+use crate::units::{NameValue, NameValues};
 use millrace_engine::api::{EngineConfig, SmallParts};
+use millrace_plumbing::byte_size::ByteSize;
 
 const MEMORY_BYTES: u64 = 256 << 20;
 /// Holds a batch of Kafka's default `message.max.bytes`.

@@ -3,9 +3,10 @@
 use super::Settings;
 use crate::failure::Failure;
 use crate::units::{NameValue, NameValues};
-use crate::user_input::{decode, visible_lines};
-use millrace_engine::api::meta::config::broker_config_def;
+use crate::user_input::visible_lines;
+use millrace_meta::config::broker_config_def;
 use millrace_plumbing::properties;
+use millrace_plumbing::text::decode;
 use std::path::Path;
 
 /// A configuration file is read whole; a larger one is a mistake.

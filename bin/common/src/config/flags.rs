@@ -8,10 +8,10 @@ use super::tier::{TierDeleteDelay, TierInterval};
 use crate::host::io_backend::BackendChoice;
 use crate::listener::{self, NamedAddress, advertised_all};
 use crate::seeds::{self, deserialize_advertised};
-use crate::units::{
-    ByteSize, CpuList, HostPort, NameValues, name_values, peer_address, peer_addresses,
-};
-use millrace_engine::rt::FlushMethod;
+use crate::units::{CpuList, NameValues, name_values, peer_address, peer_addresses};
+use millrace_plumbing::byte_size::ByteSize;
+use millrace_plumbing::host_port::HostPort;
+use millrace_rt::FlushMethod;
 use serde::Deserialize;
 use std::path::PathBuf;
 

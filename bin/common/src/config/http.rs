@@ -1,7 +1,7 @@
 //! The addresses of the admin server, of the schema registry and of the HTTP interface for records.
 
 use crate::listener::{Listener, NamedAddress};
-use crate::units::HostPort;
+use millrace_plumbing::host_port::HostPort;
 use std::str::FromStr;
 
 #[derive(Clone, Debug)]

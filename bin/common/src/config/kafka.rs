@@ -5,11 +5,12 @@ use super::{Settings, data_dirs};
 use crate::failure::Failure;
 use crate::host::ports::host_name;
 use crate::listener::{self, NamedAddress, Protocol};
-use crate::units::{HostPort, NameValue, NameValues, peer_address};
+use crate::units::{NameValue, NameValues, peer_address};
 use crate::user_input::IN_USE;
-use millrace_engine::api::meta::config::{check_fixed, startup_warnings};
-use millrace_engine::api::meta::{ConfigError, Overrides};
-use millrace_net::config_providers;
+use millrace_meta::config::{check_fixed, startup_warnings};
+use millrace_meta::{ConfigError, Overrides};
+use millrace_plumbing::host_port::HostPort;
+use millrace_security::config_providers;
 use std::path::{Path, PathBuf};
 
 const CREATE_IDENTITY: &str = "Nodes authenticate each other with mutual TLS instead: create certificates with \

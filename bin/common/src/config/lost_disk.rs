@@ -4,7 +4,7 @@
 
 use super::Config;
 use crate::failure::Failure;
-use millrace_engine::rt;
+use millrace_rt as rt;
 
 pub const FILE: &str = "replace-lost-disk.used";
 

@@ -1,8 +1,8 @@
 //! Parses `--memory`: a size, or a percentage of the memory that this process may use.
 
 use crate::host::limits::memory_bytes;
-use crate::user_input::{bare, visible};
 use millrace_plumbing::byte_size::{ByteSize, NumberOrText};
+use millrace_plumbing::text::{bare, visible};
 use serde::{Deserialize, Deserializer};
 
 pub(super) fn parse_memory(text: &str) -> Result<ByteSize, String> {

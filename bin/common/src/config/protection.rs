@@ -3,9 +3,9 @@
 use super::report::Report;
 use super::{Config, unknown_variables};
 use crate::listener::{Listener, Protocol, unknown_listeners};
-use millrace_engine::api::meta::config::{REPLACE_SECURITY_PLUGIN, is_security_plugin};
-use millrace_net::tls::ClientAuth;
+use millrace_meta::config::{REPLACE_SECURITY_PLUGIN, is_security_plugin};
 use millrace_plumbing::text::edit_distance;
+use millrace_security::tls::ClientAuth;
 
 const CLIENT_AUTH: &str = "ssl.client.auth";
 

@@ -1,8 +1,8 @@
 //! Detects a broker that Kafka would run in a cluster, but that has no seeds. Each such broker would become a cluster of its own.
 
 use super::report::Report;
-use crate::units::HostPort;
-use millrace_engine::api::meta::Overrides;
+use millrace_meta::Overrides;
+use millrace_plumbing::host_port::HostPort;
 use std::net::{ToSocketAddrs, UdpSocket};
 
 const JOIN_OR_REMOVE: &str = "To form one cluster, set MILLRACE_CLUSTER_SEEDS or --cluster-seeds on every broker to the same \

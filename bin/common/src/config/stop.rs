@@ -1,6 +1,6 @@
 //! The settings of a clean stop.
 
-use crate::user_input::bare;
+use millrace_plumbing::text::bare;
 use millrace_plumbing::time::parse_duration;
 use std::str::FromStr;
 use std::time::Duration;

@@ -2,7 +2,8 @@
 
 use super::Settings;
 use crate::failure::Failure;
-use crate::user_input::{bare, check_path, visible};
+use crate::user_input::check_path;
+use millrace_plumbing::text::{bare, visible};
 use millrace_plumbing::time::parse_duration;
 use std::fmt;
 use std::path::PathBuf;

@@ -1,8 +1,8 @@
 //! Checks a directory's file system, and measures its fsync latency and bandwidth.
 
 use super::{Finding, Severity};
-use crate::units::ByteSize;
-use millrace_engine::rt::fs::{Quota, Space, quota_blocking, space_blocking};
+use millrace_plumbing::byte_size::ByteSize;
+use millrace_rt::fs::{Quota, Space, quota_blocking, space_blocking};
 use std::alloc::Layout;
 use std::fs::{File, OpenOptions};
 use std::io;

@@ -2,7 +2,7 @@
 
 use super::{Finding, Severity, kernel, limits};
 use crate::failure::Failure;
-use millrace_engine::rt::IoBackend;
+use millrace_rt::IoBackend;
 use std::str::FromStr;
 
 /// The kernel frees the rings of short-lived executors asynchronously, so they may still count when the shards start.

@@ -1,8 +1,8 @@
 //! Checks the kernel version, the availability of io_uring and the transparent huge page mode.
 
 use super::{Finding, Severity, limits};
-use crate::units::ByteSize;
-use millrace_engine::rt::IoBackend;
+use millrace_plumbing::byte_size::ByteSize;
+use millrace_rt::IoBackend;
 use millrace_system::huge_pages::HUGE_PAGES;
 
 /// Older kernels lack io_uring operations that the runtime uses.

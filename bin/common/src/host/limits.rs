@@ -1,7 +1,8 @@
 //! Checks CPUs, memory and resource limits (memlock, nofile). The only change it makes is to raise soft limits.
 
 use super::Finding;
-use crate::units::{ByteSize, CpuList};
+use crate::units::CpuList;
+use millrace_plumbing::byte_size::ByteSize;
 use std::path::Path;
 
 /// Descriptors to start at all: rings, listeners, journals, log files of a few partitions.

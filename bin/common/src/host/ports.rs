@@ -3,7 +3,7 @@
 //! SO_REUSEPORT is not set, so a second broker fails to bind. The advice never tells a process to stop itself.
 
 use crate::failure::Failure;
-use crate::units::HostPort;
+use millrace_plumbing::host_port::HostPort;
 use socket2::{Domain, Socket, Type};
 use std::io;
 use std::net::{SocketAddr, TcpListener};

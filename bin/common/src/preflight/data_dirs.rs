@@ -9,7 +9,7 @@ use crate::host::data_dirs::{ITEM, State, is_used, misplaced_first, recorded_oth
 use crate::host::{Finding, Severity, disk, ownership};
 use crate::user_input::IN_USE;
 use millrace_engine::api::{EngineConfig, check_data_dirs};
-use millrace_engine::rt;
+use millrace_rt as rt;
 use std::ffi::CString;
 use std::io;
 use std::os::unix::ffi::OsStrExt;

@@ -6,7 +6,7 @@ use crate::config::{Config, small_journal};
 use crate::host::data_dirs::{ITEM, State, states};
 use crate::host::{Finding, disk, kernel, limits, ownership};
 use millrace_engine::api::EngineConfig;
-use millrace_engine::rt::IoBackend;
+use millrace_rt::IoBackend;
 use std::path::Path;
 
 /// Everything that `serve` looks at before it starts; touches the data directory only to probe it. Selects the I/O backend.

@@ -1,7 +1,7 @@
 //! Finds ACLs that brokers accept, but that do not do what they appear to.
 
 use crate::failure::Failure;
-use millrace_engine::api::meta::access::{Hosts, Operation, Resource};
+use millrace_meta::access::{Hosts, Operation, Resource};
 
 /// How advice spells a resource pattern.
 #[derive(Clone, Copy)]

@@ -1,10 +1,10 @@
 //! Topic configs as users write them: with units, and without numbers that only look like a limit.
 
 use crate::failure::Failure;
-use crate::units::ByteSize;
-use crate::user_input::visible;
-use millrace_engine::api::meta::config::topic_config_def;
-use millrace_engine::api::meta::schema_ids;
+use millrace_meta::config::topic_config_def;
+use millrace_meta::schema_ids;
+use millrace_plumbing::byte_size::ByteSize;
+use millrace_plumbing::text::visible;
 use millrace_plumbing::time::parse_duration;
 
 /// Whether Millrace has this config. Brokers accept the removal of any name.

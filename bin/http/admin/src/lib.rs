@@ -20,9 +20,9 @@ pub use auth::Security;
 use metrics::Sample;
 use millrace_common::failure::Failure;
 use millrace_engine::api::EngineHandle;
-use millrace_engine::api::meta::access::users::Users;
 use millrace_http_console::Api;
 use millrace_http_server::auth::Authenticator;
+use millrace_meta::access::users::Users;
 use std::future::Future;
 use std::net::{SocketAddr, TcpListener};
 use std::pin::Pin;
@@ -198,13 +198,13 @@ pub fn start(listener: TcpListener, security: Security) -> Result<Control, Failu
 #[cfg(test)]
 mod tests {
     use super::*;
-    use millrace_engine::api::meta::access::users::Keys;
-    use millrace_engine::api::meta::access::{ScramHash, User};
     use millrace_engine::api::{DataDirStatus, Limit};
-    use millrace_engine::rt::fs::Space;
     use millrace_http_monitor::Monitor;
+    use millrace_meta::access::users::Keys;
+    use millrace_meta::access::{ScramHash, User};
     use millrace_net::NetShared;
-    use millrace_net::scram::new_keys;
+    use millrace_rt::fs::Space;
+    use millrace_security::scram::new_keys;
     use std::io::{Read, Write};
     use std::sync::LazyLock;
 

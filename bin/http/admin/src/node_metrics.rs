@@ -4,13 +4,14 @@
 
 use super::{mirror_metrics, tier_metrics};
 use millrace_common::config::MetricsLabels;
-use millrace_engine::api::meta::access::acls::CLUSTER_NAME;
-use millrace_engine::api::meta::access::{Operation, Requester, Resource};
-use millrace_engine::api::{Image, Limit};
+use millrace_engine::api::Limit;
 use millrace_http_monitor::groups::{GetMostActiveGroups, GroupLag};
 use millrace_http_monitor::replicas::GetTopicTotals;
 use millrace_http_monitor::{Monitor, Unavailable, certificates};
 use millrace_http_server::basic_auth;
+use millrace_meta::Image;
+use millrace_meta::access::acls::CLUSTER_NAME;
+use millrace_meta::access::{Operation, Requester, Resource};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::MetricType;

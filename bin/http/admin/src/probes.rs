@@ -6,10 +6,10 @@ use axum::Extension;
 use axum::extract::State as Shared;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use millrace_engine::api::meta::access::{Operation, Requester, Resource};
-use millrace_engine::api::meta::stop_check::StopVerdict;
 use millrace_engine::api::{EngineHandle, Readiness};
 use millrace_http_server::auth::Client;
+use millrace_meta::access::{Operation, Requester, Resource};
+use millrace_meta::stop_check::StopVerdict;
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -5,8 +5,8 @@
 use super::metrics::{self, HistogramData, MetricFamily, Sample};
 use hdrhistogram::Histogram;
 use millrace_engine::api::{DataDirStatus, LimitScope, LimitStatus, ShardMetrics};
-use millrace_engine::rt::ResourceShortage;
 use millrace_net::metrics::ShardSnapshot;
+use millrace_rt::ResourceShortage;
 use std::path::Path;
 
 /// Upper bounds in seconds: flushes of fast devices fall into the first, timeouts into the last.

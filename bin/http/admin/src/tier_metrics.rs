@@ -1,7 +1,7 @@
 //! The metrics of tiered storage. Those of a topic cover the partitions that this node leads.
 
 use super::node_metrics::{Family, Kind, NodeMetrics};
-use millrace_engine::tier::status::TierStatus;
+use millrace_tier::status::TierStatus;
 
 const PROBLEMS: Family = (
     "millrace_tier_problems",

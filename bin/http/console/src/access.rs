@@ -7,14 +7,12 @@ use millrace_common::model::{AclBinding, QuotaSummary};
 use millrace_common::validation::acl::{
     NewAcl, Spelling, check_pattern, principal as principal_of,
 };
-use millrace_engine::api::meta::access::{
-    Acl, Operation, Pattern, QuotaEntity, Requester, Resource,
-};
 use millrace_http_server::error::{ApiError, ApiResult, check_code, json_text, respond};
 use millrace_http_server::input::Params;
+use millrace_meta::access::{Acl, Operation, Pattern, QuotaEntity, Requester, Resource};
 use millrace_net::acl_codes::{operation_code, pattern_code, permission_code, resource_code};
-use millrace_net::wire::create_acls::{AclCreation, CreateAclsRequest};
-use millrace_net::wire::delete_acls::{DeleteAclsFilter, DeleteAclsRequest};
+use millrace_wire::create_acls::{AclCreation, CreateAclsRequest};
+use millrace_wire::delete_acls::{DeleteAclsFilter, DeleteAclsRequest};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};

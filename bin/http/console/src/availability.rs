@@ -1,8 +1,7 @@
 //! Which nodes are online, and what that means for the partitions.
 
-use millrace_engine::api::Image;
-use millrace_engine::api::meta::{PartitionMeta, Topic};
 use millrace_http_monitor::status::NodeStatus;
+use millrace_meta::{Image, PartitionMeta, Topic};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -3,18 +3,17 @@
 use super::Api;
 use super::session::Identity;
 use axum::http::StatusCode;
-use millrace_engine::api::Image;
-use millrace_engine::api::meta::Topic;
-use millrace_engine::api::meta::access::acls::CLUSTER_NAME;
-use millrace_engine::api::meta::access::{Operation, Requester, Resource};
-use millrace_engine::types::PartitionId;
 use millrace_http_monitor::Monitor;
 use millrace_http_monitor::kafka::Envelope;
 use millrace_http_monitor::peers::Blob;
 use millrace_http_server::error::{ApiError, ApiResult};
-use millrace_net::wire::Request;
-use millrace_net::wire::frame::{SIZE_PREFIX_BYTES, decode_response, encode_request};
+use millrace_meta::access::acls::CLUSTER_NAME;
+use millrace_meta::access::{Operation, Requester, Resource};
+use millrace_meta::{Image, Topic};
 use millrace_registry::Access;
+use millrace_types::PartitionId;
+use millrace_wire::Request;
+use millrace_wire::frame::{SIZE_PREFIX_BYTES, decode_response, encode_request};
 use std::net::IpAddr;
 use std::sync::Arc;
 

@@ -3,15 +3,15 @@
 use super::caller::Caller;
 use super::position;
 use millrace_common::position::Position;
-use millrace_engine::api::meta::config::tiering::RetentionLimits;
-use millrace_engine::api::meta::{Topic, TopicConfig};
-use millrace_engine::types::PartitionId;
 use millrace_http_monitor::replicas::{ReplicaState, by_leader};
 use millrace_http_server::error::{ApiResult, check_code};
-use millrace_net::wire::list_offsets::{
+use millrace_meta::config::tiering::RetentionLimits;
+use millrace_meta::{Topic, TopicConfig};
+use millrace_plumbing::time::wall_ms;
+use millrace_types::PartitionId;
+use millrace_wire::list_offsets::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic, timestamp,
 };
-use millrace_plumbing::time::wall_ms;
 use serde::Serialize;
 use std::collections::HashMap;
 

@@ -1,16 +1,16 @@
 //! Describes the members of a group, through the API of its type.
 
 use super::caller::Caller;
+use millrace_client::assignment::{self, Assignment, CONSUMER};
+use millrace_client::streams_groups::{STREAMS, active_partitions};
 use millrace_http_monitor::groups::{GroupLag, SHARE};
 use millrace_http_server::error::{ApiResult, check_code};
-use millrace_net::client::assignment::{self, Assignment, CONSUMER};
-use millrace_net::client::streams_groups::{STREAMS, active_partitions};
-use millrace_net::wire::Str;
-use millrace_net::wire::consumer_group_describe::ConsumerGroupDescribeRequest;
-use millrace_net::wire::describe_groups::DescribeGroupsRequest;
-use millrace_net::wire::share_group_describe::ShareGroupDescribeRequest;
-use millrace_net::wire::streams_group_describe::StreamsGroupDescribeRequest;
-use millrace_net::wire::streams_group_heartbeat::TaskIds;
+use millrace_wire::Str;
+use millrace_wire::consumer_group_describe::ConsumerGroupDescribeRequest;
+use millrace_wire::describe_groups::DescribeGroupsRequest;
+use millrace_wire::share_group_describe::ShareGroupDescribeRequest;
+use millrace_wire::streams_group_describe::StreamsGroupDescribeRequest;
+use millrace_wire::streams_group_heartbeat::TaskIds;
 use serde::Serialize;
 use std::collections::BTreeSet;
 

@@ -4,15 +4,15 @@ use super::caller::Caller;
 use super::groups;
 use super::position::{self, select_partitions};
 use axum::http::StatusCode;
+use millrace_client::groups::{GroupOffsets, commit_request};
 use millrace_common::position::Position;
-use millrace_engine::api::meta::access::{Operation, Resource};
-use millrace_engine::types::{PartitionId, base64url};
 use millrace_http_monitor::groups::{GroupLag, SHARE};
 use millrace_http_server::error::{ApiError, ApiResult, check_code, respond};
 use millrace_http_server::input::Params;
 use millrace_http_server::position::take_position;
-use millrace_net::client::groups::{GroupOffsets, commit_request};
-use millrace_net::wire::alter_share_group_offsets::{
+use millrace_meta::access::{Operation, Resource};
+use millrace_types::{PartitionId, base64url};
+use millrace_wire::alter_share_group_offsets::{
     AlterShareGroupOffsetsRequest, AlterShareOffset, AlterShareOffsetsTopic,
 };
 use serde::{Deserialize, Serialize};

@@ -5,15 +5,15 @@ use super::group_members::{Member, members};
 use super::listing::Column::{Number, Text};
 use super::listing::{Columns, Listing};
 use millrace_common::model::{GroupOffset, GroupSummary};
-use millrace_engine::api::coord::{GROUP_TOPIC, partition_of};
-use millrace_engine::api::meta::access::{Operation, Resource};
-use millrace_engine::api::meta::stop_check::Names;
-use millrace_engine::types::PartitionId;
+use millrace_coord::{GROUP_TOPIC, partition_of};
 use millrace_http_monitor::groups::{GetGroups, GroupLag, PartitionLag};
 use millrace_http_server::error::{ApiError, ApiResult, check_code, respond};
 use millrace_http_server::input::Params;
-use millrace_net::wire::delete_groups::DeleteGroupsRequest;
-use millrace_net::wire::offset_delete::{
+use millrace_meta::access::{Operation, Resource};
+use millrace_meta::stop_check::Names;
+use millrace_types::PartitionId;
+use millrace_wire::delete_groups::DeleteGroupsRequest;
+use millrace_wire::offset_delete::{
     OffsetDeleteRequest, OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
 };
 use serde::Serialize;

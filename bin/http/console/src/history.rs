@@ -2,12 +2,12 @@
 
 use super::caller::{CLUSTER, Caller};
 use super::groups;
-use millrace_engine::api::meta::access::Operation;
 use millrace_http_monitor::history::{
     GetHistory, MINUTES_KEPT, SECONDS_KEPT, SeriesKey, is_latency,
 };
 use millrace_http_server::error::{ApiError, ApiResult, respond};
 use millrace_http_server::input::Params;
+use millrace_meta::access::Operation;
 use millrace_plumbing::time::parse_duration;
 use millrace_plumbing::time::wall_ms;
 use serde::Serialize;

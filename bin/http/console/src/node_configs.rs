@@ -1,10 +1,10 @@
 //! The settings of a node, which only that node knows.
 
 use super::caller::{CLUSTER, Caller};
-use millrace_engine::api::meta::access::Operation;
 use millrace_http_server::error::{ApiError, ApiResult, check_code, respond};
-use millrace_net::wire::config_codes::{resource, source};
-use millrace_net::wire::describe_configs::{DescribeConfigsRequest, DescribeConfigsResource};
+use millrace_meta::access::Operation;
+use millrace_wire::config_codes::{resource, source};
+use millrace_wire::describe_configs::{DescribeConfigsRequest, DescribeConfigsResource};
 use serde_json::json;
 
 pub async fn describe(caller: Caller, node: &str) -> ApiResult {

@@ -4,24 +4,24 @@ use super::caller::{CLUSTER, Caller};
 use super::position::{self, select_partitions};
 use futures_util::future::join_all;
 use millrace_common::position::Position;
-use millrace_engine::api::meta::Topic;
-use millrace_engine::api::meta::access::Operation;
-use millrace_engine::api::meta::internal_topics::InternalTopic;
-use millrace_engine::api::meta::with_replication_factor;
-use millrace_engine::types::{PartitionId, base64url};
 use millrace_http_monitor::kafka::REQUEST_TIMEOUT_MS;
 use millrace_http_monitor::replicas::by_leader;
 use millrace_http_server::error::{ApiError, ApiResult, check_code, respond};
 use millrace_http_server::input::Params;
 use millrace_http_server::position::take_position;
-use millrace_net::wire::alter_partition_reassignments::{
+use millrace_meta::Topic;
+use millrace_meta::access::Operation;
+use millrace_meta::internal_topics::InternalTopic;
+use millrace_meta::planner::with_replication_factor;
+use millrace_plumbing::time::wall_ms;
+use millrace_types::{PartitionId, base64url};
+use millrace_wire::alter_partition_reassignments::{
     AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
 };
-use millrace_net::wire::create_partitions::{CreatePartitionsRequest, CreatePartitionsTopic};
-use millrace_net::wire::delete_records::{
+use millrace_wire::create_partitions::{CreatePartitionsRequest, CreatePartitionsTopic};
+use millrace_wire::delete_records::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
 };
-use millrace_plumbing::time::wall_ms;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};

@@ -3,10 +3,10 @@
 use super::caller::Caller;
 use futures_util::future::try_join_all;
 use millrace_common::position::Position;
-use millrace_engine::api::meta::Topic;
-use millrace_engine::types::PartitionId;
 use millrace_http_monitor::scan::FindTime;
 use millrace_http_server::error::{ApiError, ApiResult};
+use millrace_meta::Topic;
+use millrace_types::PartitionId;
 use std::collections::BTreeSet;
 use std::ops::Range;
 

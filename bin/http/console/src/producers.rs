@@ -4,12 +4,12 @@ use super::caller::Caller;
 use super::listing::Column::{Number, Text};
 use super::listing::{Columns, Listing};
 use futures_util::future::join_all;
-use millrace_engine::api::meta::access::Operation;
 use millrace_http_monitor::replicas::by_leader;
 use millrace_http_server::error::{ApiResult, check_code};
 use millrace_http_server::input::Params;
-use millrace_net::wire::describe_producers::{DescribeProducersRequest, TopicRequest};
-use millrace_net::wire::list_transactions::ListTransactionsRequest;
+use millrace_meta::access::Operation;
+use millrace_wire::describe_producers::{DescribeProducersRequest, TopicRequest};
+use millrace_wire::list_transactions::ListTransactionsRequest;
 use serde::Serialize;
 use std::collections::{BTreeSet, HashMap};
 

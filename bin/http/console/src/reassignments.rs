@@ -4,14 +4,14 @@ use super::caller::{CLUSTER, Caller};
 use super::listing::Column::{Number, Text};
 use super::listing::{Columns, Listing};
 use axum::http::StatusCode;
-use millrace_engine::api::meta::access::Operation;
 use millrace_engine::api::{
     ClusterProgress, ClusterRequest, ClusterResponse, ReassignmentProgress,
 };
-use millrace_engine::types::PartitionId;
 use millrace_http_server::error::{ApiError, ApiResult, check_code, json_text, respond};
 use millrace_http_server::input::Params;
-use millrace_net::wire::manage_cluster::ManageClusterRequest;
+use millrace_meta::access::Operation;
+use millrace_types::PartitionId;
+use millrace_wire::manage_cluster::ManageClusterRequest;
 use serde::Serialize;
 use serde_json::json;
 

@@ -4,16 +4,16 @@ use super::caller::Caller;
 use super::listing::Column::{Number, Text};
 use super::listing::{Columns, Listing};
 use bytes::Bytes;
-use millrace_engine::api::meta::Topic;
-use millrace_engine::api::meta::access::Operation::{AlterConfigs, Delete, Describe, Write};
-use millrace_engine::records::schema_tags::{RecordPart, SchemaTag};
 use millrace_http_server::error::{ApiError, ApiResult, respond};
 use millrace_http_server::input::{Params, parse_body};
-use millrace_net::wire::record::Record;
+use millrace_meta::Topic;
+use millrace_meta::access::Operation::{AlterConfigs, Delete, Describe, Write};
+use millrace_records::schema_tags::{RecordPart, SchemaTag};
 use millrace_registry::codec::{Lookup, split_tag, subject_of};
 use millrace_registry::{
     Code, Request, State, Version, compatibility_level, display, follow_alias,
 };
+use millrace_wire::record::Record;
 use serde::Serialize;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;

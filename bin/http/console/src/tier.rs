@@ -1,9 +1,9 @@
 //! Tiered storage in the console: a topic's figures, and the nodes' problems.
 
 use super::caller::Caller;
-use millrace_engine::tier::status::TopicStatus;
 use millrace_http_monitor::status::NodeStatus;
 use millrace_http_monitor::tier::GetTier;
+use millrace_tier::status::TopicStatus;
 use serde::Serialize;
 use std::collections::BTreeMap;
 

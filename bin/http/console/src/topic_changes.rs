@@ -3,17 +3,15 @@
 use super::caller::Caller;
 use super::config_deletions;
 use millrace_common::validation::topic_config;
-use millrace_engine::api::meta::access::Operation;
-use millrace_engine::api::meta::{Command, ConfigEdit, Outcome, machine};
 use millrace_http_monitor::kafka::REQUEST_TIMEOUT_MS;
 use millrace_http_server::error::{ApiError, ApiResult, check_code};
-use millrace_net::wire::Str;
-use millrace_net::wire::config_codes::{operation, resource};
-use millrace_net::wire::create_topics::{
-    CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
-};
-use millrace_net::wire::delete_topics::DeleteTopicsRequest;
-use millrace_net::wire::incremental_alter_configs::{
+use millrace_meta::access::Operation;
+use millrace_meta::{Command, ConfigEdit, Outcome, machine};
+use millrace_wire::Str;
+use millrace_wire::config_codes::{operation, resource};
+use millrace_wire::create_topics::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
+use millrace_wire::delete_topics::DeleteTopicsRequest;
+use millrace_wire::incremental_alter_configs::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
 };
 use serde::Deserialize;

@@ -3,11 +3,11 @@
 use super::caller::{CLUSTER, Caller};
 use super::listing::Column::{Number, Text};
 use super::listing::{Columns, Listing};
-use millrace_engine::api::meta::access::Operation;
 use millrace_http_monitor::connections::GetUnsupportedClients;
 use millrace_http_monitor::status::{GetStatus, NodeStatus};
 use millrace_http_server::error::ApiResult;
 use millrace_http_server::input::Params;
+use millrace_meta::access::Operation;
 use millrace_net::UnsupportedClient;
 use serde::Serialize;
 use std::cmp::Reverse;

@@ -2,12 +2,12 @@
 
 use super::caller::{CLUSTER, Caller};
 use axum::http::StatusCode;
+use millrace_client::users;
 use millrace_common::user_deletion;
-use millrace_engine::api::meta::access::Operation;
 use millrace_http_server::error::{ApiError, ApiResult, check_code};
-use millrace_net::client::users;
-use millrace_net::wire::ErrorCode;
-use millrace_net::wire::alter_user_scram_credentials::AlterUserScramCredentialsRequest;
+use millrace_meta::access::Operation;
+use millrace_wire::ErrorCode;
+use millrace_wire::alter_user_scram_credentials::AlterUserScramCredentialsRequest;
 use serde::Deserialize;
 use serde_json::{Value, json};
 

@@ -11,7 +11,7 @@ static EXPIRY: Mutex<BTreeMap<String, i64>> = Mutex::new(BTreeMap::new());
 
 /// Records the PEM certificate chain that a listener has begun to use.
 pub fn on_loaded(listener: &str, chain: &[u8]) {
-    match millrace_net::tls::earliest_expiry(chain) {
+    match millrace_security::tls::earliest_expiry(chain) {
         Some(seconds) => lock(&EXPIRY).insert(listener.to_owned(), seconds),
         None => lock(&EXPIRY).remove(listener),
     };

@@ -2,9 +2,9 @@
 
 use super::peers::{Handling, NodeRequest};
 use super::{Monitor, lock};
-use millrace_net::wire::ErrorCode;
 use millrace_net::{ConnectionInfo, UnsupportedClient};
 use millrace_plumbing::time::wall_ms;
+use millrace_wire::ErrorCode;
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
 use std::net::SocketAddr;

@@ -1,9 +1,9 @@
 //! Counts the records that were deleted before a group had committed them.
 
 use super::groups::TopicLag;
-use millrace_engine::api::Image;
-use millrace_engine::api::txn::TXN_TOPIC;
-use millrace_engine::types::TopicId;
+use millrace_coord::txn::TXN_TOPIC;
+use millrace_meta::Image;
+use millrace_types::TopicId;
 use std::collections::HashMap;
 use std::hash::BuildHasher;
 

@@ -1,8 +1,8 @@
 //! The conditions of a record search. A record matches if it meets all of them.
 
 use millrace_engine::api::{RecordTransaction, ScannedRecord};
-use millrace_engine::records::schema_tags::{RecordPart, SchemaTag};
 use millrace_plumbing::text::strip_bom;
+use millrace_records::schema_tags::{RecordPart, SchemaTag};
 use regex::bytes::{Regex, RegexBuilder};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;

@@ -5,7 +5,7 @@
 
 use super::peers::{Handling, NodeRequest};
 use super::{Monitor, Unavailable, lock};
-use millrace_engine::types::TopicId;
+use millrace_types::TopicId;
 use serde::{Deserialize, Serialize};
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;

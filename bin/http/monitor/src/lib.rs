@@ -27,10 +27,11 @@ mod window;
 pub use window::Rates;
 
 use history::History;
-use millrace_engine::api::{Image, Limit};
-use millrace_engine::rt::Class;
+use millrace_engine::api::Limit;
+use millrace_meta::Image;
 use millrace_net::{Gateway, NetShared};
 use millrace_plumbing::time::wall_ms;
+use millrace_rt::Class;
 use serde::{Deserialize, Serialize};
 use shards::ShardPool;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

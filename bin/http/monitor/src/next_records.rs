@@ -6,10 +6,10 @@ use super::replicas::by_leader;
 use super::scan::{GetRecordTimes, NextRecord};
 use super::{Monitor, lock};
 use millrace_client_manage::caught_up::TAIL_OFFSETS_MAX;
-use millrace_engine::api::Image;
-use millrace_engine::api::txn::TXN_TOPIC;
-use millrace_engine::types::PartitionId;
+use millrace_coord::txn::TXN_TOPIC;
+use millrace_meta::Image;
 use millrace_plumbing::time::wall_ms;
+use millrace_types::PartitionId;
 use std::collections::HashMap;
 use std::sync::Arc;
 
@@ -140,7 +140,7 @@ pub(super) async fn refine(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use millrace_engine::types::TopicId;
+    use millrace_types::TopicId;
 
     #[test]
     fn worst_partition_is_kept_until_a_lookup_shows_that_it_has_caught_up() {

@@ -3,9 +3,9 @@
 //! The controller records an outage only after ten seconds, and cannot do so without a quorum.
 
 use super::{Monitor, lock};
-use millrace_engine::api::Image;
-use millrace_engine::rt::Class;
+use millrace_meta::Image;
 use millrace_plumbing::time::wall_ms;
+use millrace_rt::Class;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

@@ -8,9 +8,11 @@ use super::{
     status, tier,
 };
 use futures_util::future::{BoxFuture, Either, join_all, select};
-use millrace_engine::api::{Broker, Image, NodeId, RelayHandler};
-use millrace_engine::rt::{self, Class};
-use millrace_engine::types::limits::PEER_FRAME_BYTES_MAX;
+use millrace_base::node_id::NodeId;
+use millrace_engine::api::{Broker, RelayHandler};
+use millrace_meta::Image;
+use millrace_rt::{self as rt, Class};
+use millrace_types::limits::PEER_FRAME_BYTES_MAX;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::cell::{Cell, RefCell};

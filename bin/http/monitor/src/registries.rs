@@ -2,7 +2,7 @@
 
 use super::peers::{Handling, NodeRequest};
 use super::{Monitor, Unavailable};
-use millrace_engine::rt::Class;
+use millrace_rt::Class;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 

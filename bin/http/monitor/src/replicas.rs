@@ -3,10 +3,11 @@
 use super::peers::{Handling, NodeRequest};
 use super::{Monitor, Rates, Unavailable, lock};
 use futures_util::future::join_all;
+use millrace_engine::api::ReplicaStatus;
 use millrace_engine::api::owner::shard_of;
-use millrace_engine::api::{Image, ReplicaStatus};
-use millrace_engine::rt::{self, Class};
-use millrace_engine::types::PartitionId;
+use millrace_meta::Image;
+use millrace_rt::{self as rt, Class};
+use millrace_types::PartitionId;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;

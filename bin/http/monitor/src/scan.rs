@@ -4,15 +4,15 @@ use super::filter::{Conditions, Filter};
 use super::peers::{Blob, Handling, NodeRequest};
 use super::{Monitor, Unavailable};
 use bytes::Bytes;
+use millrace_base::error::PartitionError;
 use millrace_client_manage::caught_up::TAIL_OFFSETS_MAX;
 use millrace_engine::api::owner::shard_of;
-use millrace_engine::api::{
-    OffsetSpec, PartitionError, RecordTransaction, ScanProgress, ScannedRecord,
-};
-use millrace_engine::rt::{self, Class};
-use millrace_engine::types::{LeaderEpoch, Offset, PartitionId};
+use millrace_engine::api::{RecordTransaction, ScanProgress, ScannedRecord};
 use millrace_net::Gateway;
-use millrace_net::wire::record::{Header, Record};
+use millrace_rt::{self as rt, Class};
+use millrace_storage::requests::OffsetSpec;
+use millrace_types::{LeaderEpoch, Offset, PartitionId};
+use millrace_wire::record::{Header, Record};
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 use std::ops::{ControlFlow, Range};

@@ -2,8 +2,8 @@
 
 use super::{Unavailable, lock};
 use futures_util::future::{LocalBoxFuture, join_all, select};
-use millrace_engine::rt::{self, Class};
 use millrace_net::Gateway;
+use millrace_rt::{self as rt, Class};
 use std::future::Future;
 use std::pin::pin;
 use std::rc::Rc;

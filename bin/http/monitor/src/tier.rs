@@ -2,7 +2,7 @@
 
 use super::peers::{Handling, NodeRequest};
 use super::{Monitor, SHARD_TIMEOUT, Unavailable};
-use millrace_engine::tier::status::TierStatus;
+use millrace_tier::status::TierStatus;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 

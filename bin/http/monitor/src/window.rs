@@ -2,7 +2,7 @@
 
 use hdrhistogram::Histogram;
 use millrace_engine::api::{ShardMetrics, Traffic};
-use millrace_engine::types::{PartitionId, TopicId};
+use millrace_types::{PartitionId, TopicId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::hash::Hash;

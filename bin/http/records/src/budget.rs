@@ -4,9 +4,9 @@
 
 use bytes::Bytes;
 use millrace_engine::api::OverheadKind;
-use millrace_engine::rt::{self, Class};
 use millrace_http_monitor::Monitor;
 use millrace_http_server::error::{ApiError, ApiResult};
+use millrace_rt::{self as rt, Class};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;

@@ -2,21 +2,21 @@
 
 use millrace_common::config::Config;
 use millrace_engine::api::Broker;
-use millrace_engine::api::meta::Topic;
-use millrace_engine::records::schema_tags::{RecordPart, SchemaTag};
-use millrace_engine::rt::Class;
 use millrace_http_monitor::registries::GetRegistryGroups;
 use millrace_http_monitor::{Monitor, Unavailable};
 use millrace_http_server::audit;
 use millrace_http_server::error::ApiError;
-use millrace_net::wire::record::Record;
+use millrace_meta::Topic;
+use millrace_records::schema_tags::{RecordPart, SchemaTag};
 use millrace_registry::codec::{Codec, Codecs, Lookup, split_tag, subject_of};
 use millrace_registry::{
     self as registry, Access, Code, Host, Outcome, RegistryError, Request, Result, State, Store,
     TOPIC,
 };
+use millrace_rt::Class;
 use millrace_schema::Format;
 use millrace_schema::types::DECODED_BYTES_MAX;
+use millrace_wire::record::Record;
 use serde::Serialize;
 use std::future::Future;
 use std::sync::Arc;

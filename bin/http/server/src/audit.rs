@@ -40,10 +40,7 @@ fn resource<'a>(path: &[&'a str]) -> (&'static str, &'a str) {
         ["schemas", subject]
         | ["schemas", subject, "config"]
         | ["subjects" | "config" | "mode", subject, ..] => ("Subject", subject),
-        _ => (
-            "Cluster",
-            millrace_engine::api::meta::access::acls::CLUSTER_NAME,
-        ),
+        _ => ("Cluster", millrace_meta::access::acls::CLUSTER_NAME),
     }
 }
 

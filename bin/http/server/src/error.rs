@@ -2,12 +2,12 @@
 
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use millrace_client::error::is_retriable;
 use millrace_engine::api::ForwardError;
 use millrace_http_monitor::Unavailable;
-use millrace_net::client::error::is_retriable;
-use millrace_net::wire::error_code::describe;
-use millrace_net::wire::{ErrorCode, Str};
 use millrace_registry::RegistryError;
+use millrace_wire::error_code::describe;
+use millrace_wire::{ErrorCode, Str};
 use serde::Serialize;
 
 pub type ApiResult<T = Response> = Result<T, ApiError>;

@@ -3,7 +3,7 @@
 use crate::audit::{self, Field, Outcome};
 use crate::auth::Client;
 use crate::listener::BoundedConnection;
-use millrace_net::tls::TlsIdentity;
+use millrace_security::tls::TlsIdentity;
 use std::io;
 use std::net::IpAddr;
 use std::time::Duration;

@@ -3,9 +3,9 @@
 use super::{CorpusFile, corpus_file};
 use crate::fuzz::batch::{DECOMPRESSED_BYTES_MAX, sealed};
 use bytes::Bytes;
-use millrace_net::wire::batch::BatchBuilder;
-use millrace_net::wire::compress::Compression;
-use millrace_net::wire::record::{Header, Record};
+use millrace_wire::batch::BatchBuilder;
+use millrace_wire::compress::Compression;
+use millrace_wire::record::{Header, Record};
 
 /// More than the target may hold at once.
 const ZSTD_BOMB_BYTES: usize = 80 << 20;

@@ -5,9 +5,9 @@ use crate::fuzz::mutate::mutate;
 use crate::fuzz::request::{RESPONSE, message};
 use crate::sim::seeds::Rng;
 use bytes::Bytes;
-use millrace_net::wire::frame::RequestHeader;
-use millrace_net::wire::versions::{APIS, ApiRow};
-use millrace_net::wire::{Str, Writer};
+use millrace_wire::frame::RequestHeader;
+use millrace_wire::versions::{APIS, ApiRow};
+use millrace_wire::{Str, Writer};
 
 /// Bytes tried for each message.
 const TRIES: usize = 20_000;

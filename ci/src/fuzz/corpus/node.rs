@@ -4,12 +4,13 @@
 
 use super::{CorpusFile, batches, corpus_file};
 use crate::fuzz::{index, segment};
-use millrace_engine::api::meta::{Command, Overrides};
-use millrace_engine::api::{Acks, AppendItem, Broker, EngineConfig, Mailboxes, SmallParts};
-use millrace_engine::rt::sim::{Sim, SimConfig};
-use millrace_engine::types::limits::BLOCK_BYTES;
-use millrace_engine::types::{PartitionId, TopicId};
-use millrace_net::wire::compress::Compression;
+use millrace_engine::api::{Broker, EngineConfig, Mailboxes, SmallParts};
+use millrace_meta::{Command, Overrides};
+use millrace_rt::sim::{Sim, SimConfig};
+use millrace_storage::requests::{Acks, AppendItem};
+use millrace_types::limits::BLOCK_BYTES;
+use millrace_types::{PartitionId, TopicId};
+use millrace_wire::compress::Compression;
 use std::path::{Path, PathBuf};
 
 const TOPICS: [(TopicId, &str, i32); 2] = [
@@ -127,7 +128,7 @@ fn journals(number: usize, bytes: &[u8], all: &mut Vec<CorpusFile>) {
     let mut hole = bytes.to_vec();
     hole[BLOCK_BYTES..2 * BLOCK_BYTES].fill(0);
     all.push(corpus_file("journal", format!("hole-{number}"), hole));
-    let body = millrace_engine::offline::formats::HEADER_BYTES..BLOCK_BYTES;
+    let body = millrace_storage::journal::entry::HEADER_BYTES..BLOCK_BYTES;
     all.push(corpus_file(
         "journal",
         format!("entries-{number}"),

@@ -1,7 +1,7 @@
 //! Generates configuration files and the small files of a Kafka log directory. All are valid, except those named `wrong-*`.
 
 use super::{CorpusFile, corpus_file};
-use millrace_engine::records::crc32c;
+use millrace_records::crc32c;
 
 pub fn make() -> Vec<CorpusFile> {
     let mut all: Vec<CorpusFile> = CONFIGS

@@ -6,19 +6,17 @@ use super::super::invariants::{Violation, acknowledged, log_start};
 use super::super::model::{Existence, FlushPolicy, Retention, Topic};
 use super::super::wire::{Conn, ConnectionLost};
 use super::{ClientContext, code};
-use millrace_net::wire::config_codes::operation;
-use millrace_net::wire::create_partitions::{CreatePartitionsRequest, CreatePartitionsTopic};
-use millrace_net::wire::create_topics::{
-    CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
-};
-use millrace_net::wire::delete_records::{
+use millrace_wire::config_codes::operation;
+use millrace_wire::create_partitions::{CreatePartitionsRequest, CreatePartitionsTopic};
+use millrace_wire::create_topics::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
+use millrace_wire::delete_records::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
 };
-use millrace_net::wire::delete_topics::DeleteTopicsRequest;
-use millrace_net::wire::incremental_alter_configs::{
+use millrace_wire::delete_topics::DeleteTopicsRequest;
+use millrace_wire::incremental_alter_configs::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
 };
-use millrace_net::wire::{Request, Str};
+use millrace_wire::{Request, Str};
 use std::rc::Rc;
 
 /// Kafka's number for a resource that is a topic.

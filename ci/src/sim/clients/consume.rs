@@ -8,7 +8,7 @@ use super::super::model::{FetchResult, PartitionKey};
 use super::super::wire::{Conn, ConnectionLost};
 use super::read::{FetchParams, ListedOffset, fetch, list_offset};
 use super::{ClientContext, code, lookup};
-use millrace_net::wire::list_offsets::timestamp::{EARLIEST, LATEST};
+use millrace_wire::list_offsets::timestamp::{EARLIEST, LATEST};
 use std::cell::RefCell;
 use std::rc::Rc;
 

@@ -6,8 +6,8 @@ use super::super::model::PartitionKey;
 use super::super::wire::Conn;
 use super::consume::listed;
 use super::{ClientContext, code};
-use millrace_engine::rt;
-use millrace_net::wire::list_offsets::timestamp::{EARLIEST, MAX_TIMESTAMP};
+use millrace_rt as rt;
+use millrace_wire::list_offsets::timestamp::{EARLIEST, MAX_TIMESTAMP};
 use std::rc::Rc;
 
 /// How far from now a time may be that is asked for, where no record is known.

@@ -12,14 +12,14 @@ pub mod session;
 use super::invariants::{self, Check, Violation};
 use super::model::{AckedBatch, FetchResult, Model};
 use super::security::SecurityContext;
-use millrace_engine::rt::Mono;
-use millrace_engine::rt::sim::{NodeId, Sim};
+use millrace_rt::Mono;
+use millrace_rt::sim::{NodeId, Sim};
 use std::cell::{Cell, RefCell};
 use std::future::Future;
 use std::rc::Rc;
 use std::time::Duration;
 
-use millrace_engine::rt;
+use millrace_rt as rt;
 
 /// Where the clients run: the broker's crashes do not touch them.
 pub const CLIENTS: NodeId = NodeId(1);

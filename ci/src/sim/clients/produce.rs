@@ -8,16 +8,16 @@ use super::super::run_plan::{ProducerWork, SendMode};
 use super::super::wire::{Conn, ConnectionLost};
 use super::{ClientContext, RequestStamp, code};
 use bytes::Bytes;
-use millrace_engine::rt;
-use millrace_net::wire::Str;
-use millrace_net::wire::api_versions::ApiVersionsRequest;
-use millrace_net::wire::batch::BatchBuilder;
-use millrace_net::wire::compress::Compression;
-use millrace_net::wire::init_producer_id::InitProducerIdRequest;
-use millrace_net::wire::produce::{
+use millrace_rt as rt;
+use millrace_wire::Str;
+use millrace_wire::api_versions::ApiVersionsRequest;
+use millrace_wire::batch::BatchBuilder;
+use millrace_wire::compress::Compression;
+use millrace_wire::init_producer_id::InitProducerIdRequest;
+use millrace_wire::produce::{
     PartitionProduceData, PartitionProduceResponse, ProduceRequest, TopicProduceData,
 };
-use millrace_net::wire::record::Record;
+use millrace_wire::record::Record;
 use std::collections::HashMap;
 use std::rc::Rc;
 

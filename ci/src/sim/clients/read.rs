@@ -5,12 +5,10 @@
 use super::super::model::{BatchDigest, FetchResult, OffsetBounds, PartitionKey, SeenBatch};
 use super::super::wire::{Conn, ConnectionLost};
 use super::ClientContext;
-use millrace_engine::records::BatchHeader;
-use millrace_net::wire::Str;
-use millrace_net::wire::fetch::{FetchPartition, FetchRequest, FetchTopic, PartitionData};
-use millrace_net::wire::list_offsets::{
-    ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
-};
+use millrace_records::BatchHeader;
+use millrace_wire::Str;
+use millrace_wire::fetch::{FetchPartition, FetchRequest, FetchTopic, PartitionData};
+use millrace_wire::list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
 
 const FETCH_VERSION: i16 = 11;
 /// The first with the largest timestamp.

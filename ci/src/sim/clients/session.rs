@@ -9,8 +9,8 @@ use super::super::wire::{Conn, ConnectionLost};
 use super::consume::{FetchOutcome, check_fetch, earliest, latest, open};
 use super::read::seen;
 use super::{ClientContext, code};
-use millrace_net::wire::Str;
-use millrace_net::wire::fetch::{FetchPartition, FetchRequest, FetchTopic, ForgottenTopic};
+use millrace_wire::Str;
+use millrace_wire::fetch::{FetchPartition, FetchRequest, FetchTopic, ForgottenTopic};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 

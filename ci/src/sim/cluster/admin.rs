@@ -2,13 +2,13 @@
 
 use super::client::Client;
 use super::nodes::Cluster;
-use millrace_engine::api::meta::operations::Departure;
 use millrace_engine::api::{ClusterProgress, ClusterRequest, ClusterResponse};
-use millrace_engine::rt;
-use millrace_net::wire::alter_partition_reassignments::{
+use millrace_meta::operations::Departure;
+use millrace_rt as rt;
+use millrace_wire::alter_partition_reassignments::{
     AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
 };
-use millrace_net::wire::manage_cluster::ManageClusterRequest;
+use millrace_wire::manage_cluster::ManageClusterRequest;
 use std::time::Duration;
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);

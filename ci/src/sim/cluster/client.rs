@@ -6,25 +6,21 @@ use crate::sim::clients::code;
 use crate::sim::invariants::{Violation, liveness};
 use crate::sim::wire::{Conn, ConnectionLost};
 use bytes::Bytes;
-use millrace_engine::records::BatchHeader;
-use millrace_engine::rt;
-use millrace_net::wire::batch::BatchBuilder;
-use millrace_net::wire::compress::Compression;
-use millrace_net::wire::create_topics::{
-    CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
-};
-use millrace_net::wire::elect_leaders::{ElectLeadersRequest, TopicPartitions};
-use millrace_net::wire::fetch::{FetchPartition, FetchRequest, FetchTopic, PartitionData};
-use millrace_net::wire::find_coordinator::FindCoordinatorRequest;
-use millrace_net::wire::list_offsets::{
-    ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
-};
-use millrace_net::wire::metadata::{MetadataRequest, MetadataRequestTopic};
-use millrace_net::wire::offset_commit::*;
-use millrace_net::wire::offset_fetch::*;
-use millrace_net::wire::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
-use millrace_net::wire::record::Record;
-use millrace_net::wire::{Request, Str};
+use millrace_records::BatchHeader;
+use millrace_rt as rt;
+use millrace_wire::batch::BatchBuilder;
+use millrace_wire::compress::Compression;
+use millrace_wire::create_topics::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
+use millrace_wire::elect_leaders::{ElectLeadersRequest, TopicPartitions};
+use millrace_wire::fetch::{FetchPartition, FetchRequest, FetchTopic, PartitionData};
+use millrace_wire::find_coordinator::FindCoordinatorRequest;
+use millrace_wire::list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
+use millrace_wire::metadata::{MetadataRequest, MetadataRequestTopic};
+use millrace_wire::offset_commit::*;
+use millrace_wire::offset_fetch::*;
+use millrace_wire::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
+use millrace_wire::record::Record;
+use millrace_wire::{Request, Str};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -359,7 +355,7 @@ impl Client {
         group: &'static str,
         configs: &[(&'static str, &'static str)],
     ) {
-        use millrace_net::wire::incremental_alter_configs::*;
+        use millrace_wire::incremental_alter_configs::*;
         let config = |(name, value): &(&'static str, &'static str)| AlterableConfig {
             name: (*name).into(),
             value: Some((*value).into()),

@@ -5,13 +5,13 @@
 use super::client::{Client, TOPIC};
 use super::nodes::{Cluster, NODES, SMALL_JOURNAL, machine};
 use bytes::Bytes;
-use millrace_engine::api::meta::{Command, ConfigEdit};
 use millrace_engine::api::{OverheadKind, ShardMetrics};
-use millrace_engine::rt;
-use millrace_engine::rt::sim::{CrashPolicy, Sim, SimConfig};
-use millrace_net::wire::batch::BatchBuilder;
-use millrace_net::wire::compress::Compression;
-use millrace_net::wire::record::Record;
+use millrace_meta::{Command, ConfigEdit};
+use millrace_rt as rt;
+use millrace_rt::sim::{CrashPolicy, Sim, SimConfig};
+use millrace_wire::batch::BatchBuilder;
+use millrace_wire::compress::Compression;
+use millrace_wire::record::Record;
 use std::time::Duration;
 
 const COMPACTED: &str = "c";

@@ -5,9 +5,9 @@ use super::dead_letters::{QUEUE, SETTINGS, create_queue, origins};
 use super::nodes::{CONVERGENCE_TIMEOUT, Cluster, NODES, machine};
 use super::rules::scenario::sleep_ms;
 use super::share_group::ShareMember;
-use millrace_engine::api::share::SHARE_TOPIC;
-use millrace_engine::rt;
-use millrace_engine::rt::sim::{CrashPolicy, Sim, SimConfig};
+use millrace_coord::share::SHARE_TOPIC;
+use millrace_rt as rt;
+use millrace_rt::sim::{CrashPolicy, Sim, SimConfig};
 use std::collections::BTreeSet;
 
 const PARTITIONS: i32 = 2;

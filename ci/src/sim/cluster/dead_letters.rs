@@ -5,8 +5,8 @@ use super::nodes::CONVERGENCE_TIMEOUT;
 use super::share_group::ShareMember;
 use crate::sim::invariants::{Check, Violation};
 use bytes::Bytes;
-use millrace_engine::rt;
-use millrace_net::wire::batch::Batch;
+use millrace_rt as rt;
+use millrace_wire::batch::Batch;
 use std::collections::BTreeSet;
 use std::time::Duration;
 

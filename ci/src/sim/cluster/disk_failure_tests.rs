@@ -12,17 +12,17 @@ use super::rules::scenario::{
 use super::transactions::{Producer, TXN_RECORDS, TxnOutcome};
 use crate::sim::wire::Conn;
 use crate::sim::write_through::WriteThroughMode;
-use millrace_engine::api::InjectedBug;
-use millrace_engine::api::coord::{GROUP_TOPIC, partition_of};
-use millrace_engine::api::meta::PartitionMeta;
-use millrace_engine::rt;
-use millrace_engine::rt::sim::{CrashPolicy, Sim, SimConfig, Unsynced};
-use millrace_engine::types::PartitionId;
-use millrace_net::wire::alter_replica_log_dirs::{
+use millrace_base::injected_bug::InjectedBug;
+use millrace_coord::{GROUP_TOPIC, partition_of};
+use millrace_meta::PartitionMeta;
+use millrace_rt as rt;
+use millrace_rt::sim::{CrashPolicy, Sim, SimConfig, Unsynced};
+use millrace_types::PartitionId;
+use millrace_wire::alter_replica_log_dirs::{
     AlterReplicaLogDir, AlterReplicaLogDirTopic, AlterReplicaLogDirsRequest,
 };
-use millrace_net::wire::metadata::{MetadataRequest, MetadataRequestTopic};
-use millrace_net::wire::offset_fetch::OffsetFetchRequest;
+use millrace_wire::metadata::{MetadataRequest, MetadataRequestTopic};
+use millrace_wire::offset_fetch::OffsetFetchRequest;
 use std::path::Path;
 use std::time::Duration;
 

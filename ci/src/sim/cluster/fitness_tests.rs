@@ -6,9 +6,9 @@ use super::operator_tests::report;
 use super::permanent_faults::{Fault, OUTAGE_MAX, delay_disk, is_named};
 use super::rules::scenario::*;
 use crate::sim::wire::Conn;
-use millrace_engine::rt;
-use millrace_engine::rt::sim::{CrashPolicy, Sim, SimConfig};
-use millrace_net::wire::metadata::{MetadataRequest, MetadataRequestTopic};
+use millrace_rt as rt;
+use millrace_rt::sim::{CrashPolicy, Sim, SimConfig};
+use millrace_wire::metadata::{MetadataRequest, MetadataRequestTopic};
 use std::time::Duration;
 
 /// Below the delay that any fault adds.

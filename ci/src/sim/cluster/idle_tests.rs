@@ -3,8 +3,8 @@
 use super::client::TOPIC;
 use super::nodes::{NODES, machine};
 use super::rules::scenario::{create, partition, simulate, sleep_ms, start};
-use millrace_engine::rt;
-use millrace_engine::rt::sim::CrashPolicy;
+use millrace_rt as rt;
+use millrace_rt::sim::CrashPolicy;
 use std::time::Duration;
 
 #[test]

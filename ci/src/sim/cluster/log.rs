@@ -1,6 +1,6 @@
 //! Prints the logs of a simulated cluster.
 
-use millrace_engine::rt::sim::Sim;
+use millrace_rt::sim::Sim;
 use tracing_subscriber::filter::LevelFilter;
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::FormatTime;

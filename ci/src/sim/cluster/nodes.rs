@@ -7,17 +7,17 @@ use crate::sim::security::SecurityContext;
 use crate::sim::write_through::{
     WriteThroughCounts, WriteThroughMode, erase_delay_ms, erase_delay_setting,
 };
-use millrace_engine::api::meta::{
-    ApplyError, Command, FeatureLevel, Image, PartitionChange, PartitionMeta, QuorumRole,
-};
 use millrace_engine::api::{
     Broker, ClusterConfig, EngineConfig, EngineHandle, Mailboxes, SmallParts,
 };
 use millrace_engine::mirror::source::MirrorSource;
-use millrace_engine::rt::sim::{CrashPolicy, NodeId, Sim};
-use millrace_engine::rt::{self, Class, Listener};
-use millrace_engine::types::PartitionId;
+use millrace_meta::{
+    ApplyError, Command, FeatureLevel, Image, PartitionChange, PartitionMeta, QuorumRole,
+};
 use millrace_net::{Listeners, NetConfig, NetShared, serve};
+use millrace_rt::sim::{CrashPolicy, NodeId, Sim};
+use millrace_rt::{self as rt, Class, Listener};
+use millrace_types::PartitionId;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::io;
@@ -80,7 +80,7 @@ pub(super) fn config(
 ) -> EngineConfig {
     let mut config = EngineConfig::new("/data".into());
     config.memory_bytes = 1;
-    config.node_id = millrace_engine::api::NodeId(node);
+    config.node_id = millrace_base::node_id::NodeId(node);
     config.advertised_host = client_address(node).ip().to_string();
     let owned = |(name, value): &(&str, &str)| (name.to_string(), value.to_string());
     config.broker_settings.extend(settings.iter().map(owned));

@@ -7,11 +7,12 @@ use super::rules::scenario::{
     await_reassignment, create, partition, reassign, simulate, sleep_ms, start, tags,
 };
 use super::simulation;
-use millrace_engine::api::meta::operations::{BalancerSettings, Departure};
-use millrace_engine::api::meta::{Command, Image, QuorumRole};
 use millrace_engine::api::{ClusterRequest, ClusterResponse};
-use millrace_engine::rt::{self, sim::CrashPolicy};
-use millrace_net::wire::metadata::MetadataRequest;
+use millrace_meta::operations::{BalancerSettings, Departure};
+use millrace_meta::{Command, Image, QuorumRole};
+use millrace_rt as rt;
+use millrace_rt::sim::CrashPolicy;
+use millrace_wire::metadata::MetadataRequest;
 use std::time::Duration;
 
 async fn configure(cluster: &Cluster, settings: BalancerSettings) {

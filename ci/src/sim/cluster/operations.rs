@@ -6,10 +6,10 @@ use super::admin::{self, departure};
 use super::faults::FaultInjector;
 use super::nodes::{ADDRESSES, Cluster, NODES, machine};
 use crate::sim::invariants::{Check, Violation, liveness};
-use millrace_engine::api::meta::operations::Departure;
-use millrace_engine::api::meta::{FeatureLevel, Image, QuorumRole};
 use millrace_engine::api::{ClusterRequest, ClusterResponse};
-use millrace_engine::rt;
+use millrace_meta::operations::Departure;
+use millrace_meta::{FeatureLevel, Image, QuorumRole};
+use millrace_rt as rt;
 use std::cell::Cell;
 use std::time::Duration;
 

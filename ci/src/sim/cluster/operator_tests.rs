@@ -6,25 +6,25 @@ use super::client::{GROUP, TOPIC};
 use super::nodes::{Cluster, client_address, machine};
 use super::rules::scenario::{call, create, partition, simulate, sleep_ms, start};
 use crate::sim::wire::Conn;
-use millrace_engine::api::meta::operations::BalancerSettings;
 use millrace_engine::api::{ClusterRequest, NodeReport, ReplicationHealth};
-use millrace_engine::rt::sim::{CrashPolicy, FaultOn, SimConfig};
-use millrace_engine::rt::{self, Class};
-use millrace_engine::types::PartitionId;
-use millrace_net::wire::ErrorCode;
-use millrace_net::wire::alter_replica_log_dirs::{
+use millrace_meta::operations::BalancerSettings;
+use millrace_rt::sim::{CrashPolicy, FaultOn, SimConfig};
+use millrace_rt::{self as rt, Class};
+use millrace_types::PartitionId;
+use millrace_wire::ErrorCode;
+use millrace_wire::alter_replica_log_dirs::{
     AlterReplicaLogDir, AlterReplicaLogDirTopic, AlterReplicaLogDirsRequest,
 };
-use millrace_net::wire::config_codes::{operation, resource};
-use millrace_net::wire::describe_cluster::DescribeClusterRequest;
-use millrace_net::wire::describe_quorum::{AskedPartition, AskedTopic, DescribeQuorumRequest};
-use millrace_net::wire::fetch::{FetchPartition, FetchRequest, FetchTopic};
-use millrace_net::wire::incremental_alter_configs::{
+use millrace_wire::config_codes::{operation, resource};
+use millrace_wire::describe_cluster::DescribeClusterRequest;
+use millrace_wire::describe_quorum::{AskedPartition, AskedTopic, DescribeQuorumRequest};
+use millrace_wire::fetch::{FetchPartition, FetchRequest, FetchTopic};
+use millrace_wire::incremental_alter_configs::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
 };
-use millrace_net::wire::metadata::MetadataRequest;
-use millrace_net::wire::share_fetch::{ShareFetchPartition, ShareFetchRequest, ShareFetchTopic};
-use millrace_net::wire::unregister_broker::UnregisterBrokerRequest;
+use millrace_wire::metadata::MetadataRequest;
+use millrace_wire::share_fetch::{ShareFetchPartition, ShareFetchRequest, ShareFetchTopic};
+use millrace_wire::unregister_broker::UnregisterBrokerRequest;
 use std::path::Path;
 use std::time::Duration;
 

@@ -8,7 +8,7 @@ use super::faults::FaultInjector;
 use super::nodes::{Cluster, machine};
 use crate::sim::invariants::Violation;
 use millrace_engine::api::NodeReport;
-use millrace_engine::rt;
+use millrace_rt as rt;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -3,10 +3,10 @@
 //! Times are virtual. They include timeouts, network and disk latency, but no CPU time.
 
 use super::nodes::{Cluster, NODES, machine};
-use millrace_engine::api::meta::{Command, Image, PartitionMeta};
-use millrace_engine::rt;
-use millrace_engine::rt::sim::{CrashPolicy, Sim, SimConfig, Traffic};
-use millrace_engine::types::TopicId;
+use millrace_meta::{Command, Image, PartitionMeta};
+use millrace_rt as rt;
+use millrace_rt::sim::{CrashPolicy, Sim, SimConfig, Traffic};
+use millrace_types::TopicId;
 use std::path::Path;
 use std::time::Duration;
 

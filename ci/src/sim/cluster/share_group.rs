@@ -5,11 +5,11 @@
 use super::client::{Client, TOPIC};
 use super::nodes::{CONVERGENCE_TIMEOUT, Cluster};
 use crate::sim::invariants::{Check, Violation, liveness};
-use millrace_engine::rt;
-use millrace_net::wire::Str;
-use millrace_net::wire::share_acknowledge::*;
-use millrace_net::wire::share_fetch::*;
-use millrace_net::wire::share_group_heartbeat::*;
+use millrace_rt as rt;
+use millrace_wire::Str;
+use millrace_wire::share_acknowledge::*;
+use millrace_wire::share_fetch::*;
+use millrace_wire::share_group_heartbeat::*;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use uuid::Uuid;

@@ -2,7 +2,8 @@
 
 use super::operator_tests::{fill_disk, free_disk};
 use super::rules::scenario::{create, simulate, sleep_ms, start};
-use millrace_engine::rt::{self, sim::CrashPolicy};
+use millrace_rt as rt;
+use millrace_rt::sim::CrashPolicy;
 use std::pin::pin;
 use std::time::Duration;
 

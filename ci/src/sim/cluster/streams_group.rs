@@ -2,7 +2,7 @@
 
 use super::client::{Client, TOPIC};
 use super::consumer_group::{Beat, CREW, REBALANCE_MS, Unit, retried};
-use millrace_net::wire::streams_group_heartbeat::*;
+use millrace_wire::streams_group_heartbeat::*;
 use std::collections::BTreeSet;
 
 const VERSION: i16 = 1;

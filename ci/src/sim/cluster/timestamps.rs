@@ -1,6 +1,7 @@
 //! The timestamps that the producers of a run give their records.
 
-use millrace_engine::rt::{self, sim::Sim};
+use millrace_rt as rt;
+use millrace_rt::sim::Sim;
 use std::cell::Cell;
 
 /// As from a mirror, and from a producer whose clock is ahead by less than `message.timestamp.after.max.ms`.

@@ -7,20 +7,18 @@ use super::nodes::{ADDRESSES, CONVERGENCE_TIMEOUT, Cluster};
 use super::timestamps;
 use crate::sim::invariants::{Check, Violation, liveness};
 use bytes::Bytes;
-use millrace_engine::rt;
-use millrace_net::wire::add_partitions_to_txn::*;
-use millrace_net::wire::batch::{Batch, BatchBuilder};
-use millrace_net::wire::compress::Compression;
-use millrace_net::wire::end_txn::{EndTxnRequest, EndTxnResponse};
-use millrace_net::wire::fetch::{AbortedTransaction, FetchPartition, FetchRequest, FetchTopic};
-use millrace_net::wire::find_coordinator::FindCoordinatorRequest;
-use millrace_net::wire::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
-use millrace_net::wire::list_offsets::{
-    ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
-};
-use millrace_net::wire::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
-use millrace_net::wire::record::Record;
-use millrace_net::wire::{Request, Str};
+use millrace_rt as rt;
+use millrace_wire::add_partitions_to_txn::*;
+use millrace_wire::batch::{Batch, BatchBuilder};
+use millrace_wire::compress::Compression;
+use millrace_wire::end_txn::{EndTxnRequest, EndTxnResponse};
+use millrace_wire::fetch::{AbortedTransaction, FetchPartition, FetchRequest, FetchTopic};
+use millrace_wire::find_coordinator::FindCoordinatorRequest;
+use millrace_wire::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
+use millrace_wire::list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
+use millrace_wire::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
+use millrace_wire::record::Record;
+use millrace_wire::{Request, Str};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

@@ -4,8 +4,8 @@ use super::captured_log::with_warnings;
 use super::client::{Client, TOPIC};
 use super::nodes::{ADDRESSES, Cluster, NODES, machine};
 use super::rules::scenario::{create, sleep_ms, start, tags};
-use millrace_engine::api::meta::{Command, ConfigEdit, FeatureLevel};
-use millrace_engine::rt::sim::{Sim, SimConfig};
+use millrace_meta::{Command, ConfigEdit, FeatureLevel};
+use millrace_rt::sim::{Sim, SimConfig};
 use std::time::Duration;
 
 /// Records that the second replica has. The third has one more, and the first has none.

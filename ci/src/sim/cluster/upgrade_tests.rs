@@ -6,11 +6,12 @@
 use super::captured_log::with_warnings;
 use super::client::{Client, TOPIC};
 use super::nodes::{CONVERGENCE_TIMEOUT, Cluster, NODES, machine};
-use millrace_engine::api::meta::FeatureLevel;
-use millrace_engine::api::{Blocker, NodeId, UpgradeError};
-use millrace_engine::offline::formats::Manifest;
-use millrace_engine::rt::sim::{CrashPolicy, Sim, SimConfig};
-use millrace_engine::rt::{self, Class};
+use millrace_base::node_id::NodeId;
+use millrace_engine::api::{Blocker, UpgradeError};
+use millrace_meta::FeatureLevel;
+use millrace_rt::sim::{CrashPolicy, Sim, SimConfig};
+use millrace_rt::{self as rt, Class};
+use millrace_storage::manifest::Manifest;
 use std::cell::Cell;
 use std::path::Path;
 use std::rc::Rc;

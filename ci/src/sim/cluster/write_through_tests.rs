@@ -6,9 +6,9 @@ use super::rules::scenario::{
     PRODUCE_VERSION, assert_detects, batch_of, call, create, ensure, partition, produce_request,
     sleep_ms, start, tags,
 };
-use millrace_engine::api::InjectedBug;
-use millrace_engine::rt::sim::{CrashPolicy, Unsynced};
-use millrace_net::wire::produce::ProduceRequest;
+use millrace_base::injected_bug::InjectedBug;
+use millrace_rt::sim::{CrashPolicy, Unsynced};
+use millrace_wire::produce::ProduceRequest;
 
 /// Enough for new blocks with a journal of the regular size.
 const LARGE_VALUE_BYTES: usize = 530_000;

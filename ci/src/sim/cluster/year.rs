@@ -7,12 +7,12 @@ use super::client::{Client, TOPIC};
 use super::costs::state_bytes;
 use super::nodes::{Cluster, NODES, SMALL_JOURNAL, machine};
 use super::transactions::Producer;
-use millrace_engine::api::Capacity;
-use millrace_engine::api::meta::Command;
-use millrace_engine::offline::formats::Checkpoint;
-use millrace_engine::rt;
-use millrace_engine::rt::sim::{CrashPolicy, Sim, SimConfig};
-use millrace_engine::types::TopicId;
+use millrace_base::capacity::Capacity;
+use millrace_meta::Command;
+use millrace_rt as rt;
+use millrace_rt::sim::{CrashPolicy, Sim, SimConfig};
+use millrace_storage::checkpoint::Checkpoint;
+use millrace_types::TopicId;
 use std::path::Path;
 use std::time::Duration;
 

@@ -6,7 +6,7 @@ pub mod mover;
 pub mod plan;
 pub(super) mod steps;
 
-use millrace_engine::rt::sim::SimDisk;
+use millrace_rt::sim::SimDisk;
 use std::cell::RefCell;
 use std::path::Path;
 use std::rc::Rc;

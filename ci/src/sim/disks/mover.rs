@@ -4,13 +4,13 @@ use super::SharedDiskCounts;
 use crate::sim::clients::code;
 use crate::sim::invariants::{Check, Violation, data_dirs, liveness};
 use crate::sim::wire::Conn;
-use millrace_engine::rt;
-use millrace_engine::rt::sim::{Sim, SimDisk};
-use millrace_net::wire::alter_replica_log_dirs::{
+use millrace_rt as rt;
+use millrace_rt::sim::{Sim, SimDisk};
+use millrace_wire::alter_replica_log_dirs::{
     AlterReplicaLogDir, AlterReplicaLogDirTopic, AlterReplicaLogDirsRequest,
 };
-use millrace_net::wire::describe_log_dirs::{DescribeLogDirsRequest, DescribeLogDirsResult};
-use millrace_net::wire::{Request, Str};
+use millrace_wire::describe_log_dirs::{DescribeLogDirsRequest, DescribeLogDirsResult};
+use millrace_wire::{Request, Str};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

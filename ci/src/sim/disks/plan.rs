@@ -3,7 +3,7 @@
 use super::{DATA_DIRS, UPGRADE_ONE_IN};
 use crate::sim::run_plan::{self, RunPlan, Step};
 use crate::sim::seeds::Rng;
-use millrace_engine::rt::sim::CrashPolicy;
+use millrace_rt::sim::CrashPolicy;
 
 const DISKS_SEED: u64 = 0x6469_736b;
 

@@ -11,7 +11,7 @@ mod tests;
 pub use replay::replay_known_seeds;
 pub use search::{detect_all, renew_seeds};
 
-use millrace_engine::api::InjectedBug;
+use millrace_base::injected_bug::InjectedBug;
 
 /// The names of the bugs that were written for single-node or cluster runs. Empty without the feature `plants`.
 pub fn names(cluster: bool) -> Vec<String> {

@@ -4,7 +4,7 @@ use super::table::{Detector, Row, Table};
 use crate::sim::invariants::Violation;
 use crate::sim::options::Options;
 use crate::sim::workers::{RunKind, RunRequest, Worker};
-use millrace_engine::api::InjectedBug;
+use millrace_base::injected_bug::InjectedBug;
 use std::io;
 
 /// Prints a line for each known seed, and their number. Returns whether every seed detects its bug.

@@ -4,7 +4,7 @@ use super::replay::{selected_bug, violation};
 use super::table::{Detector, Row, Seed, Table, repository_root};
 use crate::sim::options::Options;
 use crate::sim::workers::{RunKind, run_seeds};
-use millrace_engine::api::InjectedBug;
+use millrace_base::injected_bug::InjectedBug;
 use std::collections::BTreeMap;
 use std::io;
 use std::process::{Command, Stdio};

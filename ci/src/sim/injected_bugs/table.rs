@@ -1,7 +1,7 @@
 //! Reads and writes `ci/injected-bugs.txt`. The file is read at run time, so a new seed rebuilds nothing.
 
 use crate::sim::workers::RunKind;
-use millrace_engine::api::InjectedBug;
+use millrace_base::injected_bug::InjectedBug;
 use std::path::{Path, PathBuf};
 use std::{fmt, fs, io};
 

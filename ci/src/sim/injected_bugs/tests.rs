@@ -4,7 +4,7 @@ use super::search::printed_seed;
 use super::table::{Detector, PATH, Row, Table, repository_root};
 use super::{choose, find};
 use crate::sim::source_tree::Tree;
-use millrace_engine::api::InjectedBug;
+use millrace_base::injected_bug::InjectedBug;
 use millrace_tidy::source::{SourceFile, words};
 use std::collections::BTreeSet;
 

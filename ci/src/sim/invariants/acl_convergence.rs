@@ -1,7 +1,7 @@
 //! Checks that all nodes converge on the confirmed ACLs, for every user, operation and topic.
 
 use super::{Check, Violation};
-use millrace_engine::api::meta::access::Operation;
+use millrace_meta::access::Operation;
 
 const NAME: &str = "every node decides by the last rules";
 

@@ -3,7 +3,7 @@
 //! Applies to deletions that were sent once. Otherwise an administrator could believe that access has been revoked while it continues.
 
 use super::{Check, Violation};
-use millrace_engine::api::meta::access::Acl;
+use millrace_meta::access::Acl;
 
 const NAME: &str = "what was added can be removed on any node";
 

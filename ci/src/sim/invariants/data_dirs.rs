@@ -3,7 +3,7 @@
 use super::{Check, Violation};
 use crate::sim::disks::{DATA_DIRS, is_in_move_directory};
 use millrace_engine::offline::inspect::{Directories, Finding, Level, verify};
-use millrace_engine::rt::sim::{NodeId, Sim, SimDisk};
+use millrace_rt::sim::{NodeId, Sim, SimDisk};
 use std::collections::BTreeMap;
 use std::path::Path;
 
@@ -63,7 +63,7 @@ pub async fn verify_offline(sim: &Sim, node: NodeId) -> Check {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use millrace_engine::rt::sim::SimConfig;
+    use millrace_rt::sim::SimConfig;
 
     #[test]
     fn second_directory_of_a_replica_is_a_leftover() {

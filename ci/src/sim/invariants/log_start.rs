@@ -2,7 +2,7 @@
 
 use super::{Check, Violation, retention};
 use crate::sim::model::{AckedBatch, FetchResult, Model, PartitionKey};
-use millrace_engine::rt;
+use millrace_rt as rt;
 
 const NAME: &str = "log start only grows";
 

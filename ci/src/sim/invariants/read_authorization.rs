@@ -6,7 +6,7 @@
 
 use super::{Check, Violation};
 use crate::sim::security::SecurityState;
-use millrace_engine::api::meta::access::Operation;
+use millrace_meta::access::Operation;
 
 const NAME: &str = "a refused client sees nothing";
 

@@ -5,7 +5,7 @@
 
 use super::{Check, Violation};
 use crate::sim::security::{SecurityState, UserWrite};
-use millrace_engine::api::meta::access::Operation;
+use millrace_meta::access::Operation;
 
 const NAME: &str = "only who may write does";
 

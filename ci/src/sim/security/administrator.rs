@@ -9,17 +9,17 @@ use crate::sim::clients::code;
 use crate::sim::invariants::acl_deletion;
 use crate::sim::wire::{Conn, ConnectionLost};
 use bytes::Bytes;
-use millrace_engine::api::meta::access::{Acl, Secret};
-use millrace_engine::rt;
+use millrace_meta::access::{Acl, Secret};
 use millrace_net::acl_codes::{operation_code, pattern_code, permission_code, resource_code};
-use millrace_net::scram::{ITERATIONS_MIN, keys_of};
-use millrace_net::wire::alter_user_scram_credentials::{
+use millrace_rt as rt;
+use millrace_security::scram::{ITERATIONS_MIN, keys_of};
+use millrace_wire::alter_user_scram_credentials::{
     AlterUserScramCredentialsRequest, ScramCredentialDeletion, ScramCredentialUpsertion,
 };
-use millrace_net::wire::create_acls::{AclCreation, CreateAclsRequest};
-use millrace_net::wire::create_topics::{CreatableTopic, CreateTopicsRequest};
-use millrace_net::wire::delete_acls::{DeleteAclsFilter, DeleteAclsRequest};
-use millrace_net::wire::{Hidden, Request, Str};
+use millrace_wire::create_acls::{AclCreation, CreateAclsRequest};
+use millrace_wire::create_topics::{CreatableTopic, CreateTopicsRequest};
+use millrace_wire::delete_acls::{DeleteAclsFilter, DeleteAclsRequest};
+use millrace_wire::{Hidden, Request, Str};
 use std::rc::Rc;
 
 const ACLS_VERSION: i16 = 1;

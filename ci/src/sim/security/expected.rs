@@ -4,7 +4,7 @@
 
 use super::TOPICS;
 use super::node_states::{self, RequestStart};
-use millrace_engine::api::meta::access::{Acl, Operation, Pattern, Resource, Secret};
+use millrace_meta::access::{Acl, Operation, Pattern, Resource, Secret};
 use std::collections::BTreeMap;
 
 /// A user's SCRAM credentials.

@@ -6,9 +6,9 @@ use super::user::{UserClient, fetch};
 use super::{OPEN, SecurityContext, TOPICS};
 use crate::sim::invariants::{Check, acl_convergence, authentication, write_authorization};
 use crate::sim::wire::{Conn, ConnectionLost};
-use millrace_engine::api::meta::access::Operation;
-use millrace_engine::records::BatchHeader;
-use millrace_engine::rt;
+use millrace_meta::access::Operation;
+use millrace_records::BatchHeader;
+use millrace_rt as rt;
 use std::rc::Rc;
 use std::time::Duration;
 

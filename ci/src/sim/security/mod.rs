@@ -14,11 +14,12 @@ pub use node_states::SecurityState;
 
 use super::invariants::{Check, Violation};
 use expected::ExpectedState;
-use millrace_engine::api::meta::Overrides;
-use millrace_engine::api::meta::access::ScramHash;
-use millrace_engine::rt::sim::Sim;
-use millrace_engine::rt::{self, Listener};
-use millrace_net::{ListenerConfig, Listeners, Mechanism, NetConfig, Socket};
+use millrace_meta::Overrides;
+use millrace_meta::access::ScramHash;
+use millrace_net::{ListenerConfig, Listeners, NetConfig, Socket};
+use millrace_rt::sim::Sim;
+use millrace_rt::{self as rt, Listener};
+use millrace_security::mechanism::Mechanism;
 use node_states::NodeStates;
 use salted_passwords::SaltedPasswords;
 use std::cell::{Cell, RefCell};

@@ -8,22 +8,22 @@ use super::{GUARDED, HASH, SecurityContext, TOPICS};
 use crate::sim::invariants::{authentication, read_authorization, write_authorization};
 use crate::sim::wire::{Conn, ConnectionLost};
 use bytes::Bytes;
-use millrace_engine::api::meta::access::Operation;
-use millrace_engine::records::BatchHeader;
-use millrace_engine::rt;
-use millrace_net::scram::ClientExchange;
-use millrace_net::wire::batch::BatchBuilder;
-use millrace_net::wire::compress::Compression;
-use millrace_net::wire::fetch::{FetchPartition, FetchRequest, FetchResponse, FetchTopic};
-use millrace_net::wire::list_offsets::{
+use millrace_meta::access::Operation;
+use millrace_records::BatchHeader;
+use millrace_rt as rt;
+use millrace_security::scram::ClientExchange;
+use millrace_wire::batch::BatchBuilder;
+use millrace_wire::compress::Compression;
+use millrace_wire::fetch::{FetchPartition, FetchRequest, FetchResponse, FetchTopic};
+use millrace_wire::list_offsets::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic, timestamp,
 };
-use millrace_net::wire::metadata::{MetadataRequest, MetadataRequestTopic};
-use millrace_net::wire::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
-use millrace_net::wire::record::Record;
-use millrace_net::wire::sasl_authenticate::{SaslAuthenticateRequest, SaslAuthenticateResponse};
-use millrace_net::wire::sasl_handshake::SaslHandshakeRequest;
-use millrace_net::wire::{Hidden, Request};
+use millrace_wire::metadata::{MetadataRequest, MetadataRequestTopic};
+use millrace_wire::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
+use millrace_wire::record::Record;
+use millrace_wire::sasl_authenticate::{SaslAuthenticateRequest, SaslAuthenticateResponse};
+use millrace_wire::sasl_handshake::SaslHandshakeRequest;
+use millrace_wire::{Hidden, Request};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;

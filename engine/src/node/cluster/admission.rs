@@ -4,12 +4,12 @@
 //! proposed while the predecessor is silent and the other voters have a quorum by themselves.
 
 use super::Cluster;
-use crate::meta::controller::SESSION_MS;
-use crate::meta::{ApplyError, Image, MetaError, MetaHandle, QuorumMember, QuorumRole};
 use crate::peers::PeerWriter;
 use crate::peers::frame::{self, FrameKind};
 use crate::peers::hello::{Hello, JoinRequest};
-use crate::rt;
+use millrace_meta::controller::SESSION_MS;
+use millrace_meta::{ApplyError, Image, MetaError, MetaHandle, QuorumMember, QuorumRole};
+use millrace_rt as rt;
 use std::io;
 use std::time::Duration;
 

@@ -5,9 +5,9 @@
 //! write, and can hide a topic for which this node has acknowledged records.
 
 use super::{Cluster, ProgressLog};
-use crate::meta::{Command, MetaError, MetaHandle, limits};
 use crate::node::start::StartError;
-use crate::rt;
+use millrace_meta::{Command, MetaError, MetaHandle, limits};
+use millrace_rt as rt;
 
 impl Cluster {
     /// Waits until the image contains every change that was committed before the call.

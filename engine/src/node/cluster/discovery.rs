@@ -2,11 +2,11 @@
 
 use super::Cluster;
 use super::removal::predates_recovery;
-use crate::meta::{Image, MetaHandle, RetentionDefaults};
-use crate::node_id::NodeId;
 use crate::peers::hello::{ClusterView, Hello, Purpose};
-use crate::rt::{self, dns};
-use crate::types::limits::HELLO_BYTES_MAX;
+use millrace_base::node_id::NodeId;
+use millrace_meta::{Image, MetaHandle, RetentionDefaults};
+use millrace_rt::{self as rt, dns};
+use millrace_types::limits::HELLO_BYTES_MAX;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;

@@ -4,12 +4,12 @@
 //! directory that was replaced may take its place again, as a new member that keeps its partitions.
 
 use super::Cluster;
-use crate::meta::{Image, MetaHandle};
 use crate::node::start::StartError;
 use crate::peers::Dialer;
 use crate::peers::hello::{ClusterView, Hello, Purpose};
-use crate::rt;
 use futures_lite::future::or;
+use millrace_meta::{Image, MetaHandle};
+use millrace_rt as rt;
 use std::cell::RefCell;
 
 /// The status of this node's data directory in the cluster.

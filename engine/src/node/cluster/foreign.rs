@@ -10,11 +10,11 @@
 
 use super::Cluster;
 use super::removal;
-use crate::meta::MetaHandle;
 use crate::node::start::StartError;
 use crate::peers::PeerError;
 use crate::peers::hello::{Hello, Purpose};
-use crate::rt::{self, Class, dns};
+use millrace_meta::MetaHandle;
+use millrace_rt::{self as rt, Class, dns};
 use std::rc::Rc;
 
 /// A seed's address, and its response to the handshake.

@@ -1,10 +1,10 @@
 //! Sends the controller's planned leader changes to the leaders, without delaying its failovers.
 
-use crate::meta::PartitionChange;
-use crate::node_id::NodeId;
-use crate::rt::{self, Class};
 use crate::shard::Shard;
-use crate::types::PartitionId;
+use millrace_base::node_id::NodeId;
+use millrace_meta::PartitionChange;
+use millrace_rt::{self as rt, Class};
+use millrace_types::PartitionId;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;

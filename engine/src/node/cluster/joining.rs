@@ -5,15 +5,15 @@
 
 use super::links::RECONNECT_BACKOFF_MAX;
 use super::{Cluster, ProgressLog};
-use crate::meta::voters::{new_raft_id, raft_id};
-use crate::meta::{FeatureLevel, InitialMetadata, QuorumRole, new_cluster_id};
 use crate::node::start::StartError;
-use crate::node_id::NodeId;
 use crate::peers::frame::{self, Frame, FrameKind, Reassembler};
 use crate::peers::hello::{Hello, JoinRequest, Purpose};
 use crate::peers::{Dialer, PeerConnection, PeerError};
-use crate::rt;
 use crate::shard::config::EngineConfig;
+use millrace_base::node_id::NodeId;
+use millrace_meta::voters::{new_raft_id, raft_id};
+use millrace_meta::{FeatureLevel, InitialMetadata, QuorumRole, new_cluster_id};
+use millrace_rt as rt;
 use std::collections::BTreeSet;
 use std::time::Duration;
 

@@ -4,16 +4,16 @@
 
 use super::old_copies::Admission;
 use super::{Cluster, now_ms};
-use crate::meta::{Image, MetaHandle, RaftTransport};
-use crate::node_id::NodeId;
 use crate::peers::frame::{self, FrameKind};
 use crate::peers::heartbeat::Heartbeat;
 use crate::peers::hello::{Hello, Purpose};
 use crate::peers::{self, PeerConnection, PeerError};
-use crate::rt::{self, Class, Mono, Notify};
 use crate::services::partitions::DiskSpaceBoard;
 use crate::shard::peer_board::PeerBoard;
 use futures_lite::future::or;
+use millrace_base::node_id::NodeId;
+use millrace_meta::{Image, MetaHandle, RaftTransport};
+use millrace_rt::{self as rt, Class, Mono, Notify};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 use std::future::Future;

@@ -18,16 +18,10 @@ mod retention_check;
 
 use super::identity::DirectoryIdentity;
 use super::start::StartError;
-use crate::meta::controller::{Controller, Reasons, SESSION_MS};
-use crate::meta::{
-    self, Command, MetaError, MetaHandle, MetaOptions, NodeInfo, PeerInfo, QuorumMember,
-    RaftTransport,
-};
 use crate::peers::Dialer;
 use crate::peers::address_book::AddressBook;
 use crate::peers::hello::Hello;
 use crate::peers::identity::PeerIdentity;
-use crate::rt::{self, Class, Listener, Mono};
 use crate::services::partitions::DiskSpaceBoard;
 use crate::services::replication::Replication;
 use crate::shard::Shard;
@@ -36,6 +30,12 @@ use crate::shard::mail::ShardHub;
 use crate::shard::peer_board::{CLOCK_SKEW_MAX_MS, PeerBoard};
 use duplicates::DirectoryStatus;
 use links::Links;
+use millrace_meta::controller::{Controller, Reasons, SESSION_MS};
+use millrace_meta::{
+    self as meta, Command, MetaError, MetaHandle, MetaOptions, NodeInfo, PeerInfo, QuorumMember,
+    RaftTransport,
+};
+use millrace_rt::{self as rt, Class, Listener, Mono};
 use old_copies::MemberFiles;
 use std::cell::{Cell, RefCell};
 use std::io::ErrorKind;
@@ -567,8 +567,8 @@ impl ProgressLog {
 mod tests {
     use super::*;
     use crate::node::Mailboxes;
-    use crate::rt::sim::{FaultOn, Sim, SimConfig};
     use futures_lite::future::poll_once;
+    use millrace_rt::sim::{FaultOn, Sim, SimConfig};
     use std::pin::pin;
 
     /// A node that has bootstrapped a cluster alone, and has not registered yet.

@@ -10,10 +10,10 @@
 //! others install that member's metadata before they elect a leader.
 
 use super::Cluster;
-use crate::meta::{Image, MetaError, MetaHandle, QuorumRole, Staleness, schema_ids};
-use crate::node_id::NodeId;
 use crate::peers::hello::Hello;
-use crate::rt::{self, Mono};
+use millrace_base::node_id::NodeId;
+use millrace_meta::{Image, MetaError, MetaHandle, QuorumRole, Staleness, schema_ids};
+use millrace_rt::{self as rt, Mono};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::time::Duration;

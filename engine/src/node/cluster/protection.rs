@@ -3,14 +3,14 @@
 //! Below feature level 7, a node that restarts with its flags is never rejected. Raising the level checks the same conditions.
 
 use super::Cluster;
-use crate::meta::access::change::AccessChange;
-use crate::meta::{Command, FeatureLevel, Image, MetaHandle};
 use crate::node::start::StartError;
 use crate::peers::access::{EXPOSED_PEER_PORT, IGNORED_ACLS};
 use crate::peers::hello::Purpose;
 use crate::peers::identity::PeerIdentity;
-use crate::rt::{self, Class};
 use crate::shard::config::EngineConfig;
+use millrace_meta::access::change::AccessChange;
+use millrace_meta::{Command, FeatureLevel, Image, MetaHandle};
+use millrace_rt::{self as rt, Class};
 use std::rc::Rc;
 use std::time::Duration;
 

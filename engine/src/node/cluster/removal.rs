@@ -1,11 +1,11 @@
 //! Handles a node's removal from the cluster, and metadata that a quorum recovery has superseded.
 
 use super::Cluster;
-use crate::meta::{ApplyError, Image};
 use crate::node::stop::begin_stop;
-use crate::node_id::NodeId;
 use crate::peers::frame::FrameKind;
 use crate::peers::hello::Hello;
+use millrace_base::node_id::NodeId;
+use millrace_meta::{ApplyError, Image};
 
 impl Cluster {
     /// Stops serving, because this node's metadata no longer follows the cluster's. The process keeps running, so that no supervisor
@@ -82,9 +82,9 @@ fn recovered_twice(local: NodeId, peer: NodeId) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::meta::operations::QuorumRecovery;
     use crate::peers::hello::Purpose;
-    use crate::rt::sim::{Sim, SimConfig};
+    use millrace_meta::operations::QuorumRecovery;
+    use millrace_rt::sim::{Sim, SimConfig};
     use std::sync::Arc;
 
     #[test]

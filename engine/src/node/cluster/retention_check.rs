@@ -4,11 +4,11 @@
 //! rolling restart can change them: they take effect once no member reports higher ones.
 
 use super::{Cluster, ProgressLog};
-use crate::meta::operations::{Departure, Operation};
-use crate::meta::{Command, FeatureLevel, MetaHandle, RetentionDefaults};
 use crate::node::start::StartError;
 use crate::peers::hello::Hello;
-use crate::rt;
+use millrace_meta::operations::{Departure, Operation};
+use millrace_meta::{Command, FeatureLevel, MetaHandle, RetentionDefaults};
+use millrace_rt as rt;
 use std::time::Duration;
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);

@@ -3,8 +3,8 @@
 use super::Options;
 use super::findings::Findings;
 use super::kafka_metadata::KafkaMetadata;
-use crate::meta::access::{Acl, Pattern, Resource, widening};
-use crate::meta::{Command, FeatureLevel, Image, machine};
+use millrace_meta::access::{Acl, Pattern, Resource, widening};
+use millrace_meta::{Command, FeatureLevel, Image, machine};
 use std::collections::BTreeSet;
 
 const ACLS_PER_COMMAND: usize = 1000;

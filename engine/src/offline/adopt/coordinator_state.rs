@@ -3,20 +3,20 @@
 //! The result is what Kafka's coordinators would load from the same logs, minus the group members.
 
 use super::scan::ScanError;
-use crate::coord::classic::records::GroupValue;
-use crate::coord::codec::{RecordError, RecordReader};
-use crate::coord::records::{OffsetValue, RecordKey};
-use crate::coord::share::records::{ShareKey, ShareStateRecord};
-use crate::coord::txn::records::{TxnValue, decode_key};
-use crate::coord::txn::{Producer, TxnState};
-use crate::log::index::segment_stem;
-use crate::records::BatchHeader;
-use crate::records::control::outcome;
-use crate::records::key_values::{self, KeyValue};
-use crate::rt::{self, File, OpenOptions};
-use crate::types::limits::{BATCH_HEADER_BYTES, IO_BYTES_MAX};
-use crate::types::{Offset, ProducerEpoch};
 use bytes::Bytes;
+use millrace_coord::classic::records::GroupValue;
+use millrace_coord::codec::{RecordError, RecordReader};
+use millrace_coord::records::{OffsetValue, RecordKey};
+use millrace_coord::share::records::{ShareKey, ShareStateRecord};
+use millrace_coord::txn::records::{TxnValue, decode_key};
+use millrace_coord::txn::{Producer, TxnState};
+use millrace_records::BatchHeader;
+use millrace_records::control::outcome;
+use millrace_records::key_values::{self, KeyValue};
+use millrace_rt::{self as rt, File, OpenOptions};
+use millrace_storage::log::index::segment_stem;
+use millrace_types::limits::{BATCH_HEADER_BYTES, IO_BYTES_MAX};
+use millrace_types::{Offset, ProducerEpoch};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
@@ -399,8 +399,8 @@ fn each_batch(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::coord::classic::records::MemberValue;
-    use crate::records::build;
+    use millrace_coord::classic::records::MemberValue;
+    use millrace_records::build;
 
     fn header(offset: Offset, producer: Option<i64>, control: bool) -> BatchHeader {
         let of = producer.map(|id| (id, 3, -1));
@@ -488,7 +488,7 @@ mod tests {
 
     #[test]
     fn offset_of_a_newer_format_is_rejected() {
-        let key = crate::coord::records::offset_record("g", "t", 0, None).key;
+        let key = millrace_coord::records::offset_record("g", "t", 0, None).key;
         // The version, then an offset, empty metadata and a commit time.
         let value = |version: u8| Bytes::from([&[0, version][..], &[0; 18][..]].concat());
         let mut coordinators = CoordinatorState::default();

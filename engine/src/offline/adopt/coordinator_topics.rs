@@ -1,11 +1,11 @@
 //! The coordinators' internal topics, as an adoption creates them.
 
-use crate::coord::GROUP_TOPIC;
-use crate::coord::share::SHARE_TOPIC;
-use crate::coord::txn::TXN_TOPIC;
-use crate::meta::Overrides;
-use crate::meta::config::BrokerConfig;
-use crate::meta::internal_topics::InternalTopic;
+use millrace_coord::GROUP_TOPIC;
+use millrace_coord::share::SHARE_TOPIC;
+use millrace_coord::txn::TXN_TOPIC;
+use millrace_meta::Overrides;
+use millrace_meta::config::BrokerConfig;
+use millrace_meta::internal_topics::InternalTopic;
 
 /// The topics in which coordinators store their state.
 pub const COORDINATOR_TOPICS: [&str; 3] = [GROUP_TOPIC, TXN_TOPIC, SHARE_TOPIC];

@@ -8,18 +8,18 @@ use super::findings::Skipped;
 use super::new_logs::PartitionCounts;
 use super::scan::ScanError;
 use crate::adoption_marker::ConflictingIds;
-use crate::checkpoint::{Checkpoint, PartitionState};
-use crate::coord::GROUP_TOPIC;
-use crate::coord::txn::TXN_TOPIC;
-use crate::coord::txn::records::TxnValue;
-use crate::log::epochs::EpochHistory;
-use crate::log::transactions::TxnSpan;
-use crate::manifest::Manifest;
-use crate::meta::Image;
-use crate::meta::producer_ids::sequential_end;
 use crate::offline::inspect::layout::Layout;
-use crate::rt;
-use crate::types::{LeaderEpoch, Offset, PartitionId, TopicId};
+use millrace_coord::GROUP_TOPIC;
+use millrace_coord::txn::TXN_TOPIC;
+use millrace_coord::txn::records::TxnValue;
+use millrace_meta::Image;
+use millrace_meta::producer_ids::sequential_end;
+use millrace_rt as rt;
+use millrace_storage::checkpoint::{Checkpoint, PartitionState};
+use millrace_storage::log::epochs::EpochHistory;
+use millrace_storage::log::transactions::TxnSpan;
+use millrace_storage::manifest::Manifest;
+use millrace_types::{LeaderEpoch, Offset, PartitionId, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::Path;
@@ -278,7 +278,7 @@ pub fn grown(old: PartitionState, more: PartitionState) -> io::Result<PartitionS
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::log::state::CompactionProgress;
+    use millrace_storage::log::state::CompactionProgress;
 
     #[test]
     fn log_with_non_increasing_epochs_is_corrupt_and_not_appended_to() {

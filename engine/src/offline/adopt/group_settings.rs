@@ -1,7 +1,7 @@
 //! Adopts the settings of groups, which decide where a share group starts, what it reads and where its rejected records go.
 
 use super::findings::Skipped;
-use crate::meta::{Command, ConfigEdit, MetaError, MetaHandle, Overrides};
+use millrace_meta::{Command, ConfigEdit, MetaError, MetaHandle, Overrides};
 use std::collections::BTreeMap;
 
 /// Adds the settings that this broker rejects, or that the data directory has with another value, to `skipped`.

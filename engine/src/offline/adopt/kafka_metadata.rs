@@ -3,13 +3,13 @@
 use super::coordinator_state::each_batch_of_file;
 use super::findings::Skipped;
 use super::scan::ScanError;
-use crate::coord::codec::{RecordError, RecordReader};
-use crate::meta::access::{Acl, codes};
-use crate::meta::config::topic_config_defs;
-use crate::meta::{ConfigEdit, Overrides};
-use crate::records::key_values;
-use crate::rt;
-use crate::types::{LeaderEpoch, Offset, TopicId};
+use millrace_coord::codec::{RecordError, RecordReader};
+use millrace_meta::access::{Acl, codes};
+use millrace_meta::config::topic_config_defs;
+use millrace_meta::{ConfigEdit, Overrides};
+use millrace_records::key_values;
+use millrace_rt as rt;
+use millrace_types::{LeaderEpoch, Offset, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 

@@ -21,23 +21,25 @@ pub(crate) mod source;
 
 use crate::adoption_marker::{self, AdoptionMarker, MARKER};
 use crate::boxed::await_boxed;
-use crate::checkpoint::{Checkpoint, PartitionState};
-use crate::journal::entry::JournalId;
-use crate::log::moves::resolve_interrupted_moves;
-use crate::manifest::{JournalRef, Manifest};
-use crate::meta::access::Acl;
-use crate::meta::{self, Command, Image, MetaError, MetaHandle, MetaOptions, NodeInfo, Overrides};
-use crate::meta::{FeatureLevel, machine, offline};
 use crate::offline::inspect::Directories;
 use crate::offline::inspect::directory::is_further_directory;
 use crate::offline::inspect::layout::{Layout, LayoutError};
-use crate::rt;
 use crate::shard::owner;
-use crate::types::limits::TXN_ABORTED_PER_PARTITION_MAX;
-use crate::types::{JournalSequence, LeaderEpoch, Offset, PartitionId};
 use coordinator_state::CoordinatorState;
 use coordinator_topics::new_topic;
 use existing::ExistingState;
+use millrace_meta::access::Acl;
+use millrace_meta::{
+    self as meta, Command, FeatureLevel, Image, MetaError, MetaHandle, MetaOptions, NodeInfo,
+    Overrides, machine, offline,
+};
+use millrace_rt as rt;
+use millrace_storage::checkpoint::{Checkpoint, PartitionState};
+use millrace_storage::journal::entry::JournalId;
+use millrace_storage::log::moves::resolve_interrupted_moves;
+use millrace_storage::manifest::{JournalRef, Manifest};
+use millrace_types::limits::TXN_ABORTED_PER_PARTITION_MAX;
+use millrace_types::{JournalSequence, LeaderEpoch, Offset, PartitionId};
 use plan::{AdoptionPlan, PlannedTopic};
 use selection::PlannedPartition;
 use std::collections::BTreeMap;

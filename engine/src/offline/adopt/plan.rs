@@ -9,12 +9,12 @@ use super::kafka_metadata::KafkaMetadata;
 use super::log_dirs::{LogDirs, TopicReplicas};
 use super::selection::{PlannedPartition, select};
 use super::{Options, access, completeness, retention};
-use crate::coord::GROUP_TOPIC;
-use crate::coord::txn::TXN_TOPIC;
-use crate::meta::Overrides;
-use crate::meta::access::Acl;
-use crate::rt;
-use crate::types::{Offset, TopicId};
+use millrace_coord::GROUP_TOPIC;
+use millrace_coord::txn::TXN_TOPIC;
+use millrace_meta::Overrides;
+use millrace_meta::access::Acl;
+use millrace_rt as rt;
+use millrace_types::{Offset, TopicId};
 use std::collections::BTreeMap;
 
 #[derive(Debug)]

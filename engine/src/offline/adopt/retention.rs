@@ -3,8 +3,8 @@
 use super::Options;
 use super::findings::Findings;
 use super::kafka_metadata::KafkaMetadata;
-use crate::meta::Overrides;
-use crate::meta::config::inherited_retention;
+use millrace_meta::Overrides;
+use millrace_meta::config::inherited_retention;
 
 const POLICY: &str = "cleanup.policy";
 const RETENTION_MS: &str = "retention.ms";

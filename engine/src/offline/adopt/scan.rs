@@ -1,20 +1,20 @@
 //! Validates the segments of one Kafka partition, and copies exactly the validated bytes into the data directory.
 
 use super::source;
-use crate::checkpoint::SegmentState;
-use crate::log::epochs::EpochHistory;
-use crate::log::index::{SegmentIndex, segment_stem};
-use crate::log::max_timestamp::MaxTimestamp;
-use crate::log::producers::ProducerStates;
-use crate::log::segment::{SegmentFiles, UnsavedChecksums};
-use crate::log::state::CompactionProgress;
-use crate::log::transactions::{Transactions, TxnSpan};
 use crate::offline::inspect::walk::{Seen, Walker};
-use crate::records::BatchHeader;
-use crate::records::control::marker_outcome;
-use crate::rt::{self, DirectBuf, File, OpenOptions};
-use crate::types::limits::{BLOCK_BYTES, IO_BYTES_MAX};
-use crate::types::{LeaderEpoch, Offset};
+use millrace_records::BatchHeader;
+use millrace_records::control::marker_outcome;
+use millrace_rt::{self as rt, DirectBuf, File, OpenOptions};
+use millrace_storage::checkpoint::SegmentState;
+use millrace_storage::log::epochs::EpochHistory;
+use millrace_storage::log::index::{SegmentIndex, segment_stem};
+use millrace_storage::log::max_timestamp::MaxTimestamp;
+use millrace_storage::log::producers::ProducerStates;
+use millrace_storage::log::segment::{SegmentFiles, UnsavedChecksums};
+use millrace_storage::log::state::CompactionProgress;
+use millrace_storage::log::transactions::{Transactions, TxnSpan};
+use millrace_types::limits::{BLOCK_BYTES, IO_BYTES_MAX};
+use millrace_types::{LeaderEpoch, Offset};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;

@@ -7,7 +7,7 @@ use super::findings::Findings;
 use super::kafka_metadata::KafkaPartition;
 use super::log_dirs::Replica;
 use super::scan::{ScanError, ScannedPartition, scan};
-use crate::types::Offset;
+use millrace_types::Offset;
 use std::path::PathBuf;
 
 #[derive(Debug)]

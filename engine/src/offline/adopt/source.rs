@@ -1,10 +1,10 @@
 //! Parses the checkpoint and producer snapshot files of a Kafka log directory. Safe on arbitrary input: counts are checked against its
 //! length.
 
-use crate::log::producers::StoredBatch;
-use crate::records::crc32c;
-use crate::types::{LeaderEpoch, Offset, ProducerEpoch};
 use hashbrown::HashMap;
+use millrace_records::crc32c;
+use millrace_storage::log::producers::StoredBatch;
+use millrace_types::{LeaderEpoch, Offset, ProducerEpoch};
 
 /// Offsets by topic and partition, as in `log-start-offset-checkpoint`.
 pub type Offsets = HashMap<(String, i32), Offset>;

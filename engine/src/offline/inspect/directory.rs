@@ -1,7 +1,7 @@
 //! Checks that a directory is a data directory that this user can read, before any of its files is verified.
 
-use crate::manifest::DIRECTORY_FILE;
-use crate::rt;
+use millrace_rt as rt;
+use millrace_storage::manifest::DIRECTORY_FILE;
 use std::io;
 use std::path::{Path, PathBuf};
 

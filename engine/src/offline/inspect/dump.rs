@@ -1,20 +1,20 @@
 //! Reads a segment or journal file batch by batch, even a corrupt one. Memory use is bounded by the maximum batch size.
 
 use super::extent::checkpointed_bytes;
-use crate::journal::digest::Digest;
-use crate::journal::entry::{HEADER_BYTES, JournalId, body_crc, entries};
-use crate::records::BatchHeader;
-use crate::rt;
-use crate::types::limits::{
+use millrace_base::unreadable::LossyFile;
+use millrace_records::BatchHeader;
+use millrace_rt as rt;
+use millrace_storage::journal::digest::Digest;
+use millrace_storage::journal::entry::{HEADER_BYTES, JournalId, body_crc, entries};
+use millrace_types::limits::{
     BATCH_BYTES_MAX, BATCH_HEADER_BYTES, BLOCK_BYTES, IO_BYTES_MAX, JOURNAL_FILE_BYTES,
 };
-use crate::unreadable::LossyFile;
 use std::io;
 use std::ops::Range;
 use std::path::Path;
 
-pub use crate::journal::digest::SegmentName;
-pub use crate::journal::entry::{CommitHeader, EntryHeader, EntryKind};
+pub use millrace_storage::journal::digest::SegmentName;
+pub use millrace_storage::journal::entry::{CommitHeader, EntryHeader, EntryKind};
 
 /// A part of a file, in file order.
 pub enum Item<'a> {

@@ -5,12 +5,12 @@
 
 use super::directory::is_further_directory;
 use super::layout::DirectoryMarker;
-use crate::checkpoint::Checkpoint;
-use crate::log::directory::read_topic_id;
-use crate::log::index::base_of_log;
-use crate::manifest::Manifest;
-use crate::meta::FeatureLevel;
-use crate::types::{Offset, PartitionId};
+use millrace_meta::FeatureLevel;
+use millrace_storage::checkpoint::Checkpoint;
+use millrace_storage::log::directory::read_topic_id;
+use millrace_storage::log::index::base_of_log;
+use millrace_storage::manifest::Manifest;
+use millrace_types::{Offset, PartitionId};
 use std::io;
 use std::path::Path;
 

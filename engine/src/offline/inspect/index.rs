@@ -1,8 +1,8 @@
 //! Checks a segment's index entries against its batches as they are read. Every entry must refer to an existing batch.
 
-use crate::log::index::SegmentIndex;
-use crate::records::BatchHeader;
-use crate::types::Offset;
+use millrace_records::BatchHeader;
+use millrace_storage::log::index::SegmentIndex;
+use millrace_types::Offset;
 
 /// An index entry that matches no batch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -1,11 +1,11 @@
 //! The expected state of a partition according to checkpoints and journals, against which its files are verified.
 
-use crate::checkpoint::PartitionState;
-use crate::log::producers::StoredBatch;
-use crate::log::restore::LastBlockCopy;
-use crate::records::BatchHeader;
-use crate::types::Offset;
 use hashbrown::HashMap;
+use millrace_records::BatchHeader;
+use millrace_storage::checkpoint::PartitionState;
+use millrace_storage::log::producers::StoredBatch;
+use millrace_storage::log::restore::LastBlockCopy;
+use millrace_types::Offset;
 
 /// The changes to one partition in a journal.
 #[derive(Default, Debug)]
@@ -84,8 +84,8 @@ pub fn mark_found(missing: &mut MissingBatches, header: &BatchHeader) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::records::build;
-    use crate::types::ProducerEpoch;
+    use millrace_records::build;
+    use millrace_types::ProducerEpoch;
 
     fn header(attributes: i16, sequence: i32) -> BatchHeader {
         let b = build::batch(3, b"abc", 7, Some((40, 2, sequence)));

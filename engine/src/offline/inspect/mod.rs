@@ -14,12 +14,12 @@ pub(crate) mod segment;
 pub mod verify;
 pub(crate) mod walk;
 
-use crate::types::{Offset, PartitionId};
+use millrace_types::{Offset, PartitionId};
 use std::path::{Path, PathBuf};
 
-pub use crate::manifest::DIRECTORY_FILE;
 pub use directory::require_data_directory;
 pub use layout::RecordedDirs;
+pub use millrace_storage::manifest::DIRECTORY_FILE;
 pub use verify::verify;
 
 /// The data directories of a node and its journals.

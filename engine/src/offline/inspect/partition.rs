@@ -5,23 +5,23 @@ use super::references::ReferencedSegments;
 use super::segment::{self, Contents, Expected};
 use super::verify::without_path;
 use super::{Finding, Level, Subject, Summary};
-use crate::checkpoint::{PartitionState, SegmentState};
-use crate::log::aborted::ABORTED_DIR;
-use crate::log::compact::swap::COMPACTED_DIR;
-use crate::log::directory::parse_topic_id;
-use crate::log::epochs::EpochHistory;
-use crate::log::index::segment_stem;
-use crate::log::moves::PLACEMENT_FILE;
-use crate::log::repair_markers;
-use crate::rt;
-use crate::types::{Offset, PartitionId};
-use crate::unreadable::read_file;
+use millrace_base::unreadable::read_file;
+use millrace_rt as rt;
+use millrace_storage::checkpoint::{PartitionState, SegmentState};
+use millrace_storage::log::aborted::ABORTED_DIR;
+use millrace_storage::log::compact::swap::COMPACTED_DIR;
+use millrace_storage::log::directory::parse_topic_id;
+use millrace_storage::log::epochs::EpochHistory;
+use millrace_storage::log::index::segment_stem;
+use millrace_storage::log::moves::PLACEMENT_FILE;
+use millrace_storage::log::repair_markers;
+use millrace_types::{Offset, PartitionId};
 use std::io;
 use std::path::{Path, PathBuf};
 
 const IDENTITY_BYTES_MAX: u64 = 4096;
 /// Extensions of a segment's files.
-pub const SEGMENT_FILES: [&str; 4] = crate::log::segment::SEGMENT_EXTENSIONS;
+pub const SEGMENT_FILES: [&str; 4] = millrace_storage::log::segment::SEGMENT_EXTENSIONS;
 
 pub struct PartitionCheck<'a> {
     pub id: PartitionId,

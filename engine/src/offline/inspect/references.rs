@@ -1,12 +1,12 @@
 //! Lists the segment bytes that the replayable commits of a journal reference. Until the next startup, the segments have the only copy.
 
 use super::dump::read_digests;
-use crate::checkpoint::Checkpoint;
-use crate::journal::digest::{Digest, SegmentName};
-use crate::journal::entry::CommitHeader;
-use crate::log::index::segment_stem;
-use crate::rt;
-use crate::types::{JournalSequence, Offset};
+use millrace_rt as rt;
+use millrace_storage::checkpoint::Checkpoint;
+use millrace_storage::journal::digest::{Digest, SegmentName};
+use millrace_storage::journal::entry::CommitHeader;
+use millrace_storage::log::index::segment_stem;
+use millrace_types::{JournalSequence, Offset};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::Range;

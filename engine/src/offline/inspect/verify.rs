@@ -8,17 +8,17 @@ use super::partition::PartitionCheck;
 use super::references::{JournalReferences, ReferencedSegments};
 use super::{Directories, Finding, Level, Subject, Summary};
 use crate::boxed::await_boxed;
-use crate::checkpoint::Checkpoint;
-use crate::log::compact::swap::{self, SWAPS_DIR, SegmentSwap};
-use crate::log::directory::partition_exists;
-use crate::manifest::Manifest;
-use crate::meta::Image;
-use crate::meta::offline::{self, OfflineMetadata};
 use crate::node::DirectoryIdentity;
-use crate::rt;
 use crate::shard::owner;
-use crate::types::{Offset, PartitionId};
 use hashbrown::{HashMap, HashSet};
+use millrace_meta::Image;
+use millrace_meta::offline::{self, OfflineMetadata};
+use millrace_rt as rt;
+use millrace_storage::checkpoint::Checkpoint;
+use millrace_storage::log::compact::swap::{self, SWAPS_DIR, SegmentSwap};
+use millrace_storage::log::directory::partition_exists;
+use millrace_storage::manifest::Manifest;
+use millrace_types::{Offset, PartitionId};
 use std::io;
 use std::path::PathBuf;
 
@@ -404,7 +404,7 @@ impl Verifier<'_> {
         for entry in list(&folder).await? {
             let ours = (0..manifest.journals.len())
                 .any(|n| entry.name == format!("g{}-s{n}", manifest.generation));
-            let stranded_prefix = crate::log::stranded::name_prefix(manifest.generation);
+            let stranded_prefix = millrace_storage::log::stranded::name_prefix(manifest.generation);
             if !ours && !entry.name.starts_with(&stranded_prefix) {
                 self.findings.push(
                     Finding::new(

@@ -1,8 +1,8 @@
 //! Finds the batch boundaries in a stream of segment bytes and verifies each batch's CRC-32C. Buffers only one batch header.
 
-use crate::records::{BatchError, BatchHeader, CRC_START};
-use crate::types::limits::BATCH_HEADER_BYTES;
 use crc_fast::{CrcAlgorithm, Digest};
+use millrace_records::{BatchError, BatchHeader, CRC_START};
+use millrace_types::limits::BATCH_HEADER_BYTES;
 
 /// A batch, or the end of what can be read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -119,7 +119,7 @@ impl Walker {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::records::build;
+    use millrace_records::build;
 
     fn walk(bytes: &[u8], step: usize) -> (Vec<Seen>, Option<u64>) {
         let mut walker = Walker::new();

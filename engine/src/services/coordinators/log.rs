@@ -1,15 +1,14 @@
 //! Replays a coordinator's log: passes every record and transaction marker to a callback, once and in log order.
 
 use super::Coordinators;
-use crate::error::PartitionError;
-use crate::records::BatchHeader;
-use crate::records::control::outcome;
-use crate::records::key_values;
 use crate::replica::Replica;
-use crate::requests::{FetchItem, FetchOptions, Fetched};
-use crate::rt;
-use crate::types::limits::COORDINATOR_READ_BYTES;
-use crate::types::{LeaderEpoch, Offset, PartitionId};
+use millrace_base::error::PartitionError;
+use millrace_records::control::outcome;
+use millrace_records::{BatchHeader, key_values};
+use millrace_rt as rt;
+use millrace_storage::requests::{FetchItem, FetchOptions, Fetched};
+use millrace_types::limits::COORDINATOR_READ_BYTES;
+use millrace_types::{LeaderEpoch, Offset, PartitionId};
 use std::time::Duration;
 
 /// A data record or a transaction marker from a coordinator's log.

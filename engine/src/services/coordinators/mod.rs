@@ -7,18 +7,18 @@ mod log;
 
 pub use log::ReplayedRecord;
 
-use crate::coord::records::RecordError;
-use crate::coord::{CoordinatorLog, GroupError};
-use crate::error::PartitionError;
-use crate::records::BatchHeader;
-use crate::records::key_values::{self, KeyValue};
 use crate::replica::{PendingAck, Replica, Role};
-use crate::requests::Acks;
-use crate::rt::{self, Class, Mono, Notify};
 use crate::shard::Shard;
-use crate::types::{JournalSequence, LeaderEpoch, Offset, PartitionId, Producer};
 use bytes::Bytes;
+use millrace_base::error::PartitionError;
+use millrace_coord::records::RecordError;
+use millrace_coord::{CoordinatorLog, GroupError};
 use millrace_plumbing::backoff::Backoff;
+use millrace_records::BatchHeader;
+use millrace_records::key_values::{self, KeyValue};
+use millrace_rt::{self as rt, Class, Mono, Notify};
+use millrace_storage::requests::Acks;
+use millrace_types::{JournalSequence, LeaderEpoch, Offset, PartitionId, Producer};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;

@@ -3,13 +3,13 @@
 use super::gate::Discard;
 use super::peer_log::{Page, PeerLog};
 use super::set_aside::{Area, SetAside};
-use crate::log::intact::IntactScan;
-use crate::node_id::NodeId;
-use crate::records::BatchHeader;
 use crate::replica::Replica;
-use crate::rt::{self, Semaphore};
 use crate::shard::Shard;
-use crate::types::{LeaderEpoch, Offset};
+use millrace_base::node_id::NodeId;
+use millrace_records::BatchHeader;
+use millrace_rt::{self as rt, Semaphore};
+use millrace_storage::log::intact::IntactScan;
+use millrace_types::{LeaderEpoch, Offset};
 use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::io;

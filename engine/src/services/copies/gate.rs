@@ -14,17 +14,17 @@
 
 use super::check::{Check, CheckLimits};
 use super::set_aside::{Area, SetAside};
-use crate::data_dirs::DataDirIndex;
-use crate::error::PartitionError;
-use crate::log::intact::IntactScan;
-use crate::log::reset::ResetPoint;
-use crate::log::truncate::TruncationReason;
-use crate::records::BatchHeader;
 use crate::replica::Replica;
-use crate::rt::{self, Class, Mono};
 use crate::services::partitions::clock_now;
 use crate::shard::Shard;
-use crate::types::{LeaderEpoch, Offset, PartitionId};
+use millrace_base::error::PartitionError;
+use millrace_records::BatchHeader;
+use millrace_rt::{self as rt, Class, Mono};
+use millrace_storage::data_dirs::DataDirIndex;
+use millrace_storage::log::intact::IntactScan;
+use millrace_storage::log::reset::ResetPoint;
+use millrace_storage::log::truncate::TruncationReason;
+use millrace_types::{LeaderEpoch, Offset, PartitionId};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::io;

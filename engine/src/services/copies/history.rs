@@ -1,13 +1,13 @@
 //! Reads from a leader what a replica that is reset cannot derive from the records that it replicates: the epochs of the earlier ones, and
 //! their producers if they are in tiered storage.
 
-use crate::log::pieces::Pieces;
-use crate::log::state::{FORMAT_PACKED, PartitionState};
 use crate::replica::Replica;
 use crate::services::remote::{Blob, Rpc};
 use crate::shard::Shard;
-use crate::types::state_reader::StateReader;
-use crate::types::{LeaderEpoch, Offset, PartitionId};
+use millrace_storage::log::pieces::Pieces;
+use millrace_storage::log::state::{FORMAT_PACKED, PartitionState};
+use millrace_types::state_reader::StateReader;
+use millrace_types::{LeaderEpoch, Offset, PartitionId};
 use serde::{Deserialize, Serialize};
 use std::rc::Rc;
 
@@ -19,7 +19,7 @@ pub(crate) struct ReadHistory {
 }
 
 impl ReadHistory {
-    /// See [`PartitionLog::history_below`](crate::log::PartitionLog::history_below).
+    /// See [`PartitionLog::history_below`](millrace_storage::log::PartitionLog::history_below).
     pub async fn send(self, shard: &Rc<Shard>) -> Result<PartitionState, String> {
         let response = shard.remote().call_leader(self.partition, self).await;
         let Blob(bytes) = response.map_err(|error| error.to_string())??;

@@ -3,9 +3,9 @@
 //! An offset alone proves nothing: after a leader change, two logs can have different records there. Only one node appends in a leader
 //! epoch, so the epoch and the offset together identify a record. The discard gate and the removal of spares both rely on this.
 
-use crate::log::PartitionLog;
 use crate::replica::Replica;
-use crate::types::{LeaderEpoch, Offset};
+use millrace_storage::log::PartitionLog;
+use millrace_types::{LeaderEpoch, Offset};
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

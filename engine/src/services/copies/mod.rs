@@ -16,8 +16,8 @@ pub(crate) use repair::schedule_repair;
 pub use set_aside::SetAsideState;
 pub(crate) use set_aside::set_aside_warnings;
 
-use crate::rt::{self, Class};
 use crate::shard::Shard;
+use millrace_rt::{self as rt, Class};
 use std::rc::Rc;
 
 /// Begins to respond to other nodes.

@@ -1,16 +1,16 @@
 //! Reads the intact batches of a replica on another node, whatever its role.
 
 use super::lineage::LeaderHistory;
-use crate::log::intact::{IntactBatch, IntactScan};
-use crate::log::patch::BatchSource;
-use crate::node_id::NodeId;
-use crate::records::BatchHeader;
 use crate::replica::Role;
-use crate::rt::{self, Class};
 use crate::services::remote::{Blob, Rpc};
 use crate::shard::Shard;
-use crate::types::limits::{IO_BYTES_MAX, PEER_FRAME_BYTES_MAX};
-use crate::types::{LeaderEpoch, Offset, PartitionId};
+use millrace_base::node_id::NodeId;
+use millrace_records::BatchHeader;
+use millrace_rt::{self as rt, Class};
+use millrace_storage::log::intact::{IntactBatch, IntactScan};
+use millrace_storage::log::patch::BatchSource;
+use millrace_types::limits::{IO_BYTES_MAX, PEER_FRAME_BYTES_MAX};
+use millrace_types::{LeaderEpoch, Offset, PartitionId};
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::ops::Range;

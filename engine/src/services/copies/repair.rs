@@ -1,17 +1,17 @@
 //! Schedules the repair of corrupt segments from other nodes, one replica of a shard at a time.
 
 use super::peer_log::PeerLog;
-use crate::log::PartitionLog;
-use crate::log::corruption::RepairStatus;
-use crate::log::patch::repair_segment;
-use crate::log::reindex::rebuild_index;
-use crate::log::repair_markers::{self, Marker};
-use crate::node_id::NodeId;
 use crate::replica::Replica;
-use crate::rt::{self, Class, Semaphore};
 use crate::shard::Shard;
-use crate::types::{Offset, PartitionId};
+use millrace_base::node_id::NodeId;
 use millrace_plumbing::backoff::Backoff;
+use millrace_rt::{self as rt, Class, Semaphore};
+use millrace_storage::log::PartitionLog;
+use millrace_storage::log::corruption::RepairStatus;
+use millrace_storage::log::patch::repair_segment;
+use millrace_storage::log::reindex::rebuild_index;
+use millrace_storage::log::repair_markers::{self, Marker};
+use millrace_types::{Offset, PartitionId};
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::io;

@@ -1,15 +1,15 @@
 //! Saves the batches that a replica discards and its leader lacks, as Kafka segment files below `set-aside/`.
 
-use crate::data_dirs::DataDirIndex;
-use crate::log::directory::SET_ASIDE_DIR;
-use crate::log::index::segment_stem;
-use crate::log::intact::IntactBatch;
 use crate::replica::Replica;
-use crate::rt::fs::DirEntry;
-use crate::rt::{self, Mono, Semaphore};
 use crate::shard::Shard;
-use crate::types::limits::BLOCK_BYTES;
-use crate::types::{LeaderEpoch, Offset};
+use millrace_rt::fs::DirEntry;
+use millrace_rt::{self as rt, Mono, Semaphore};
+use millrace_storage::data_dirs::DataDirIndex;
+use millrace_storage::log::directory::SET_ASIDE_DIR;
+use millrace_storage::log::index::segment_stem;
+use millrace_storage::log::intact::IntactBatch;
+use millrace_types::limits::BLOCK_BYTES;
+use millrace_types::{LeaderEpoch, Offset};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::io;
@@ -282,7 +282,7 @@ async fn expire(shard: &Shard, root: &Path) -> io::Result<()> {
             .name
             .rsplit('.')
             .nth(1)
-            .and_then(crate::id_text::parse)
+            .and_then(millrace_base::id_text::parse)
         else {
             continue;
         };

@@ -4,8 +4,8 @@
 //! proposed the change, and only if the change took effect. A node that was not serving then
 //! logs it at its next startup: see `node/accepted_losses.rs`.
 
-use crate::meta::Image;
-use crate::meta::delta::ImageDelta;
+use millrace_meta::Image;
+use millrace_meta::delta::ImageDelta;
 
 /// Warns of each partition that had an unclean election, or lost its entire ISR, between two images.
 pub(crate) fn log_data_loss(delta: &ImageDelta<'_>, after: &Image) {

@@ -5,11 +5,11 @@
 
 use super::Elections;
 use super::log_ends::LogEndsRequest;
-use crate::meta::PartitionChange;
-use crate::meta::controller::Alternatives;
-use crate::node_id::NodeId;
-use crate::rt;
-use crate::types::PartitionId;
+use millrace_base::node_id::NodeId;
+use millrace_meta::PartitionChange;
+use millrace_meta::controller::Alternatives;
+use millrace_rt as rt;
+use millrace_types::PartitionId;
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -1,9 +1,9 @@
 //! Delays the election after a disk replacement while replicas are offline. Otherwise, of two nodes that an operator starts together,
 //! the faster one would win even with the shorter log.
 
-use crate::meta::unclean_election::{UncleanElection, UncleanElectionTrigger};
-use crate::rt::{self, Mono};
-use crate::types::PartitionId;
+use millrace_meta::unclean_election::{UncleanElection, UncleanElectionTrigger};
+use millrace_rt::{self as rt, Mono};
+use millrace_types::PartitionId;
 use std::collections::BTreeMap;
 use std::time::Duration;
 

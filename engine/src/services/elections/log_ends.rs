@@ -1,12 +1,12 @@
 //! The RPC with which an election learns where the logs of its candidates end.
 
-use crate::meta::controller::SESSION_MS;
-use crate::meta::unclean_election::{LogEnd, UncleanElection};
-use crate::node_id::NodeId;
-use crate::rt;
 use crate::services::remote::Rpc;
 use crate::shard::Shard;
-use crate::types::PartitionId;
+use millrace_base::node_id::NodeId;
+use millrace_meta::controller::SESSION_MS;
+use millrace_meta::unclean_election::{LogEnd, UncleanElection};
+use millrace_rt as rt;
+use millrace_types::PartitionId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::rc::Rc;

@@ -1,5 +1,5 @@
 //! Holds unclean leader elections: collects the log ends of all live replicas, then proposes the
-//! winner. [`crate::meta::unclean_election`] makes the decision.
+//! winner. [`millrace_meta::unclean_election`] makes the decision.
 //!
 //! No leader is elected while a live replica has not reported, since it may have the longest log. A
 //! replica that stays silent is fenced by the controller, and the next attempt leaves it out.
@@ -12,15 +12,15 @@ mod grace;
 mod log_ends;
 mod planned;
 
-use crate::meta::unclean_election::{self, UncleanElection, UncleanElectionTrigger};
-use crate::meta::{Command, MetaError};
-use crate::rt::{self, Class, Mono};
 use crate::shard::Shard;
-use crate::types::PartitionId;
 pub(crate) use data_loss::log_data_loss;
 use grace::GracePeriods;
 pub(crate) use log_ends::LogEnds;
 use log_ends::LogEndsRequest;
+use millrace_meta::unclean_election::{self, UncleanElection, UncleanElectionTrigger};
+use millrace_meta::{Command, MetaError};
+use millrace_rt::{self as rt, Class, Mono};
+use millrace_types::PartitionId;
 use std::rc::Rc;
 use std::time::Duration;
 

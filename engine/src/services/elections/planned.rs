@@ -1,13 +1,13 @@
 //! Planned elections, which replace a live leader: has that leader [hand over](crate::services::replication::handover).
 
 use super::{BATCH_PARTITIONS_MAX, Elections};
-use crate::meta::{Command, MetaError, PartitionChange, limits};
-use crate::node_id::NodeId;
-use crate::rt;
 use crate::services::remote::Rpc;
 use crate::services::replication::handover::{HANDOVER_TIMEOUT, Handover, hand_over};
 use crate::shard::Shard;
-use crate::types::{LeaderEpoch, PartitionId};
+use millrace_base::node_id::NodeId;
+use millrace_meta::{Command, MetaError, PartitionChange, limits};
+use millrace_rt as rt;
+use millrace_types::{LeaderEpoch, PartitionId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::rc::Rc;

@@ -7,13 +7,13 @@ use super::pauses::PauseMonitor;
 use super::slow_links::SlowLinkMonitor;
 use super::ticks;
 use super::window::{Load, Streak};
-use crate::meta::fitness::{ClusterFitness, DiskFault, FitnessReport};
-use crate::meta::isr_policy::PAUSE_MAX_MS;
-use crate::meta::unreplicated::Unreplicated;
-use crate::node_id::NodeId;
 use crate::shard::fitness_board::{
     Assessment, NodeFault, PeerSample, PeerSamples, Redirect, ShardSample,
 };
+use millrace_base::node_id::NodeId;
+use millrace_meta::fitness::{ClusterFitness, DiskFault, FitnessReport};
+use millrace_meta::isr_policy::PAUSE_MAX_MS;
+use millrace_meta::unreplicated::Unreplicated;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 

@@ -1,8 +1,8 @@
 //! Turns the counters of a node's shards into the work that each disk has done during a tick.
 
 use super::window::Streak;
-use crate::journal::FlushProgress;
 use crate::shard::fitness_board::ShardSample;
+use millrace_storage::journal::FlushProgress;
 
 #[derive(Clone, Default)]
 pub(super) struct DiskWork {

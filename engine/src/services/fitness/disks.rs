@@ -10,8 +10,8 @@ use super::disk_work::DiskWork;
 use super::links::reports;
 use super::window::{Load, SLOW_MS, Streak, WINDOW_TICKS, Window, is_busier};
 use super::{TICK_MS, ticks};
-use crate::meta::fitness::{DiskFault, OUTLIER_FACTOR};
 use crate::shard::fitness_board::PeerSamples;
+use millrace_meta::fitness::{DiskFault, OUTLIER_FACTOR};
 use std::collections::{BTreeSet, VecDeque};
 
 const STALLED_TICKS: u32 = ticks(3);

@@ -1,9 +1,9 @@
 //! Tells broken links from dead nodes: a link is broken if one running node receives no heartbeats from another.
 
 use super::ticks;
-use crate::meta::fitness::FitnessReport;
-use crate::node_id::NodeId;
 use crate::shard::fitness_board::{PeerSample, PeerSamples};
+use millrace_base::node_id::NodeId;
+use millrace_meta::fitness::FitnessReport;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A working link delivers several heartbeats in this time.

@@ -13,13 +13,13 @@ mod slow_links;
 mod tests;
 mod window;
 
-use crate::meta::QuorumRole;
 use crate::replica::Replica;
-use crate::rt::{self, Notify};
 use crate::shard::Shard;
 use crate::shard::fitness_board::{Redirect, ShardSample};
 use assessor::{Assessor, Inputs};
 use disks::WAIT_TICKS_MAX;
+use millrace_meta::QuorumRole;
+use millrace_rt::{self as rt, Notify};
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;

@@ -6,10 +6,10 @@ use super::disks::{DiskMonitor, PeerDisks};
 use super::slow_links::SlowLinkMonitor;
 use super::ticks;
 use super::window::Window;
-use crate::meta::fitness::{DiskFault, FitnessReport};
-use crate::meta::unreplicated::Unreplicated;
-use crate::node_id::NodeId;
 use crate::shard::fitness_board::{Assessment, PeerSample, ShardSample};
+use millrace_base::node_id::NodeId;
+use millrace_meta::fitness::{DiskFault, FitnessReport};
+use millrace_meta::unreplicated::Unreplicated;
 
 /// The fault after a minute in which a disk's flush latency cycles through `latencies_ms`, one for each tick.
 fn disk_fault(

@@ -3,7 +3,7 @@
 //! A group changes only on the shard that owns its `__consumer_offsets` partition.
 
 use super::Groups;
-use crate::coord::{
+use millrace_coord::{
     CommitOffsets, DeferredReply, DescribedGroup, FetchOffsets, FetchedOffsets, GroupCoordinator,
     GroupCtx, GroupError, GroupMemberIdentity, JoinGroup, JoinGroupResult, LeavingMember,
     ListedGroup, OffsetToCommit, SyncGroup, SyncGroupResult,

@@ -3,7 +3,7 @@
 //! A heartbeat that may write records first waits for room in the log.
 
 use super::{CHANGE_BYTES, Groups, STEP_BYTES};
-use crate::coord::{
+use millrace_coord::{
     ConsumerHeartbeat, ConsumerHeartbeatResponse, DescribedConsumerGroup, GroupError,
 };
 

@@ -1,6 +1,6 @@
 //! The group service: runs a shard's group coordinators, which keep the membership and committed offsets of all group types.
 //!
-//! The state machines are in [`crate::coord`]. A reply is sent only once every record that it depends on is committed.
+//! The state machines are in [`millrace_coord`]. A reply is sent only once every record that it depends on is committed.
 
 mod classic;
 mod consumer;
@@ -8,17 +8,17 @@ mod share;
 mod streams;
 mod topics;
 
-use crate::coord::records::RecordError;
-use crate::coord::{
-    self, DeferredReply, GroupConfig, GroupCoordinator, GroupCtx, GroupError, ReplyToken,
-};
-use crate::error::PartitionError;
-use crate::records::BatchHeader;
-use crate::rt::{self, Class, OneReceiver, OneSender};
 use crate::services::coordinators::{CoordinatorHost, CoordinatorHosts, CoordinatorMachine};
 use crate::services::coordinators::{ReplayedRecord, now_ms};
 use crate::shard::Shard;
-use crate::types::{JournalSequence, Offset, PartitionId};
+use millrace_base::error::PartitionError;
+use millrace_coord::records::RecordError;
+use millrace_coord::{
+    self as coord, DeferredReply, GroupConfig, GroupCoordinator, GroupCtx, GroupError, ReplyToken,
+};
+use millrace_records::BatchHeader;
+use millrace_rt::{self as rt, Class, OneReceiver, OneSender};
+use millrace_types::{JournalSequence, Offset, PartitionId};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;

@@ -3,7 +3,7 @@
 //! A heartbeat that may write records first waits for room in the log.
 
 use super::Groups;
-use crate::coord::share::{
+use millrace_coord::share::{
     DescribedShareGroup, ShareError, ShareHeartbeat, ShareHeartbeatResponse,
 };
 

@@ -1,10 +1,10 @@
 //! Routes the requests of streams groups (KIP-1071) from any shard to the group's coordinator.
 
 use super::{CHANGE_BYTES, Groups, STEP_BYTES};
-use crate::coord::streams::{
+use millrace_coord::streams::{
     DescribedStreamsGroup, StreamsError, StreamsHeartbeat, StreamsHeartbeatResponse,
 };
-use crate::meta::FeatureLevel;
+use millrace_meta::FeatureLevel;
 
 impl Groups {
     pub async fn streams_heartbeat(

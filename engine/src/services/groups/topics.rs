@@ -1,15 +1,15 @@
 //! Exposes topics and group configs to the group coordinators. Each coordinator step sees a single metadata image.
 
-use crate::coord::share::{ShareGroupConfig, ShareGroupTimeouts};
-use crate::coord::{
+use millrace_base::streams_config::StreamsConfig;
+use millrace_coord::share::{ShareGroupConfig, ShareGroupTimeouts};
+use millrace_coord::{
     Assignor, ConsumerConfig, GroupMetadataView, GroupTimeouts, MemberUser, MigrationPolicy,
     TopicSummary,
 };
-use crate::meta::access::{Operation, Requester, Resource};
-use crate::meta::mirrors::MirrorState;
-use crate::meta::{BrokerConfig, Image};
-use crate::types::TopicId;
-use millrace_base::streams_config::StreamsConfig;
+use millrace_meta::access::{Operation, Requester, Resource};
+use millrace_meta::mirrors::MirrorState;
+use millrace_meta::{BrokerConfig, Image};
+use millrace_types::TopicId;
 use std::sync::Arc;
 
 /// The topics of one image.

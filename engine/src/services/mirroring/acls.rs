@@ -5,13 +5,13 @@
 use super::client::SourceClient;
 use super::topics::{Selection, is_of_coordinator};
 use super::{Findings, enumerate};
-use crate::meta::access::acls::ANY;
-use crate::meta::access::widening::{matching, prefix_of, without_acls};
-use crate::meta::access::{Acl, Operation, Pattern, Resource};
-use crate::meta::mirrors::{Mirror, MirrorChange};
-use crate::meta::{FeatureLevel, Image};
 use crate::mirror::source::{ResourceError, SourceMetadata};
-use crate::rt;
+use millrace_meta::access::acls::ANY;
+use millrace_meta::access::widening::{matching, prefix_of, without_acls};
+use millrace_meta::access::{Acl, Operation, Pattern, Resource};
+use millrace_meta::mirrors::{Mirror, MirrorChange};
+use millrace_meta::{FeatureLevel, Image};
+use millrace_rt as rt;
 use std::collections::BTreeSet;
 
 const ANY_USER: &str = "User:*";

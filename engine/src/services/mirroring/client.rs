@@ -1,14 +1,14 @@
 //! Routes requests to the brokers of a source. Every connection is first checked to lead to the mirror's cluster.
 
 use super::{Findings, Mirroring};
-use crate::meta::Image;
-use crate::meta::mirrors::{Mirror, MirrorSpec};
 use crate::mirror::source::{
     LogBound, MirrorSource, ResourceError, SourceConnection, SourceError, SourceFuture,
     SourceMetadata, SourcePartition, SourceTopic,
 };
-use crate::rt;
-use crate::types::{Offset, PartitionId, TopicId};
+use millrace_meta::Image;
+use millrace_meta::mirrors::{Mirror, MirrorSpec};
+use millrace_rt as rt;
+use millrace_types::{Offset, PartitionId, TopicId};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;

@@ -6,14 +6,14 @@ use super::progress::{self, Progress};
 use super::promote::PromotionChecks;
 use super::topics::{self, Selection, Step};
 use super::{Findings, Mirroring, acls, enumerate, spawn};
-use crate::meta::mirrors::{
-    Mirror, MirrorChange, MirrorSpec, MirrorState, MirrorTopic, StopReason, TopicStop,
-};
-use crate::meta::{Image, Topic};
 use crate::mirror::source::{LogBound, ResourceError, SourceMetadata};
 use crate::mirror::status::MirrorStatus;
-use crate::rt::{self, Class, Mono, Semaphore};
-use crate::types::{Offset, PartitionId, TopicId};
+use millrace_meta::mirrors::{
+    Mirror, MirrorChange, MirrorSpec, MirrorState, MirrorTopic, StopReason, TopicStop,
+};
+use millrace_meta::{Image, Topic};
+use millrace_rt::{self as rt, Class, Mono, Semaphore};
+use millrace_types::{Offset, PartitionId, TopicId};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;

@@ -5,9 +5,9 @@
 use super::client::SourceClient;
 use super::offsets::{CopiedGroup, Snapshot};
 use super::{Mirroring, share_states};
-use crate::coord::ImportOutcome;
 use crate::mirror::status::{GroupState, MirrorStatus};
-use crate::types::{Offset, PartitionId};
+use millrace_coord::ImportOutcome;
+use millrace_types::{Offset, PartitionId};
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -5,9 +5,9 @@
 
 use super::Mirroring;
 use super::leader::{MirrorLeader, Setback};
-use crate::records::{BatchHeader, build, control};
-use crate::rt;
-use crate::types::{JournalSequence, Offset, Producer};
+use millrace_records::{BatchHeader, build, control};
+use millrace_rt as rt;
+use millrace_types::{JournalSequence, Offset, Producer};
 use std::collections::BTreeMap;
 
 /// The largest gap before a batch, and the most offsets of a filler. Offsets within a segment are relative to its base, and have 31 bits.

@@ -3,17 +3,17 @@
 use super::cutover::Risk;
 use super::offsets::{CopiedGroup, Snapshot, Stamp};
 use super::{Mirroring, describe, share_groups};
-use crate::coord::share::SHARE_TOPIC;
-use crate::coord::share::records::ShareKey;
-use crate::coord::{
-    GROUP_TOPIC, GroupCoordinator, GroupCtx, GroupError, ImportOutcome, OffsetToCommit,
-};
-use crate::meta::mirrors::PartitionOrigin;
-use crate::meta::{FeatureLevel, Image};
-use crate::rt;
 use crate::services::remote::Rpc;
 use crate::shard::Shard;
-use crate::types::{LeaderEpoch, Offset, PartitionId, TopicId};
+use millrace_coord::share::SHARE_TOPIC;
+use millrace_coord::share::records::ShareKey;
+use millrace_coord::{
+    GROUP_TOPIC, GroupCoordinator, GroupCtx, GroupError, ImportOutcome, OffsetToCommit,
+};
+use millrace_meta::mirrors::PartitionOrigin;
+use millrace_meta::{FeatureLevel, Image};
+use millrace_rt as rt;
+use millrace_types::{LeaderEpoch, Offset, PartitionId, TopicId};
 use serde::{Deserialize, Serialize};
 use std::cell::RefCell;
 use std::collections::BTreeMap;

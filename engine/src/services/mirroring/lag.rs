@@ -1,8 +1,8 @@
 //! How far a mirror partition is behind its source, in records and in time.
 
 use crate::mirror::status::TopicStatus;
-use crate::rt::Mono;
-use crate::types::Offset;
+use millrace_rt::Mono;
+use millrace_types::Offset;
 use std::cell::Cell;
 use std::ops::Range;
 use std::time::Duration;

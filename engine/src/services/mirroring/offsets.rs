@@ -3,14 +3,14 @@
 use super::client::SourceClient;
 use super::share_groups::{self, ShareDetails};
 use super::{Findings, Mirroring};
-use crate::coord::GROUP_TOPIC;
-use crate::meta::Image;
 use crate::mirror::source::{
     ResourceError, ResourceResult, SourceError, SourceGroup, SourceOffset,
 };
-use crate::rt::{self, Mono};
 use crate::shard::overhead::{Charge, OverheadKind};
-use crate::types::{Offset, PartitionId, TopicId};
+use millrace_coord::GROUP_TOPIC;
+use millrace_meta::Image;
+use millrace_rt::{self as rt, Mono};
+use millrace_types::{Offset, PartitionId, TopicId};
 use serde::{Deserialize, Serialize};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};

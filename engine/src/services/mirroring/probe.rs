@@ -3,9 +3,9 @@
 use super::client::{LedPartitions, SourceClient};
 use super::{Findings, Mirroring};
 use crate::mirror::source::{ResourceError, SourceError, SourceFetch};
-use crate::records::at;
-use crate::rt::{self, Mono};
-use crate::types::{Offset, PartitionId};
+use millrace_records::at;
+use millrace_rt::{self as rt, Mono};
+use millrace_types::{Offset, PartitionId};
 use std::collections::BTreeMap;
 use std::time::Duration;
 

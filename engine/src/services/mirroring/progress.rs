@@ -1,13 +1,13 @@
 //! Collects the offsets of mirror partitions from their leaders.
 
 use super::Mirroring;
-use crate::meta::mirrors::PartitionOrigin;
-use crate::node_id::NodeId;
 use crate::replica::Role;
-use crate::rt;
 use crate::services::remote::Rpc;
 use crate::shard::Shard;
-use crate::types::{LeaderEpoch, Offset, PartitionId, TopicId};
+use millrace_base::node_id::NodeId;
+use millrace_meta::mirrors::PartitionOrigin;
+use millrace_rt as rt;
+use millrace_types::{LeaderEpoch, Offset, PartitionId, TopicId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;

@@ -1,13 +1,13 @@
 //! Aborts the transactions that were open at the source when a partition was promoted. No coordinator here knows them.
 
 use super::{Mirroring, spawn};
-use crate::error::PartitionError;
-use crate::meta::mirrors::PartitionOrigin;
 use crate::replica::Replica;
-use crate::requests::{Acks, TxnMarker};
-use crate::rt::{self, Class};
 use crate::services::partitions::clock_now;
-use crate::types::{LeaderEpoch, PartitionId};
+use millrace_base::error::PartitionError;
+use millrace_meta::mirrors::PartitionOrigin;
+use millrace_rt::{self as rt, Class};
+use millrace_storage::requests::{Acks, TxnMarker};
+use millrace_types::{LeaderEpoch, PartitionId};
 use std::rc::Rc;
 use std::time::Duration;
 

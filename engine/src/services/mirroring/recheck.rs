@@ -7,14 +7,14 @@
 
 use super::Mirroring;
 use super::leader::Setback;
-use crate::error::PartitionError;
-use crate::log::read::ReadRequest;
-use crate::meta::mirrors::{PartitionOrigin, StopReason};
 use crate::mirror::source::SourceRecords;
-use crate::records::BatchHeader;
 use crate::replica::Replica;
-use crate::rt;
-use crate::types::Offset;
+use millrace_base::error::PartitionError;
+use millrace_meta::mirrors::{PartitionOrigin, StopReason};
+use millrace_records::BatchHeader;
+use millrace_rt as rt;
+use millrace_storage::log::read::ReadRequest;
+use millrace_types::Offset;
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::rc::Rc;

@@ -4,15 +4,14 @@ use super::client::SourceClient;
 use super::cutover::{self, Risk};
 use super::offsets::{CopiedGroup, Snapshot};
 use super::{Findings, Mirroring, describe};
-use crate::coord::share::records::ShareKey;
-use crate::meta::config::AutoOffsetReset;
-use crate::meta::config::GroupSettings;
-use crate::meta::{Command, ConfigEdit, FeatureLevel, Image, Overrides};
 use crate::mirror::source::{
     LogBound, ResourceError, ResourceResult, SourceError, SourceGroup, SourceShareGroup,
 };
-use crate::mirror::{SettingOrigin, SourceSetting};
-use crate::types::{Offset, PartitionId, TopicId};
+use millrace_coord::share::records::ShareKey;
+use millrace_meta::config::{AutoOffsetReset, GroupSettings};
+use millrace_meta::mirrors::settings::{SettingOrigin, SourceSetting};
+use millrace_meta::{Command, ConfigEdit, FeatureLevel, Image, Overrides};
+use millrace_types::{Offset, PartitionId, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A source looks up each partition of each group at its leader and its share coordinator.

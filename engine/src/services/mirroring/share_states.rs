@@ -6,17 +6,17 @@
 use super::Mirroring;
 use super::client::{SourceClient, find_leader};
 use super::offsets::CopiedGroup;
-use crate::coord::share::records::{
+use crate::mirror::source::{LogBound, SourceFetch, SourcePartition};
+use millrace_coord::share::records::{
     STATE_ACKNOWLEDGED, STATE_ARCHIVED, ShareKey, ShareStateRecord,
 };
-use crate::coord::share::states::StoredShareState;
-use crate::coord::share::{SHARE_TOPIC, ShareCoordinator};
-use crate::coord::{self, CoordinatorBudget};
-use crate::mirror::source::{LogBound, SourceFetch, SourcePartition};
-use crate::records::{BatchHeader, key_values};
-use crate::rt;
-use crate::types::limits::BATCH_HEADER_BYTES;
-use crate::types::{Offset, PartitionId};
+use millrace_coord::share::states::StoredShareState;
+use millrace_coord::share::{SHARE_TOPIC, ShareCoordinator};
+use millrace_coord::{self as coord, CoordinatorBudget};
+use millrace_records::{BatchHeader, key_values};
+use millrace_rt as rt;
+use millrace_types::limits::BATCH_HEADER_BYTES;
+use millrace_types::{Offset, PartitionId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
 use std::rc::Rc;

@@ -1,14 +1,14 @@
 //! Reports the state, the lag and the problems of mirrors.
 
 use super::{Findings, Mirroring};
-use crate::meta::Image;
-use crate::meta::mirrors::MirrorState;
 use crate::mirror::status::{MirrorStatus, MirroringStatus, TopicState, TopicStatus};
-use crate::node_id::NodeId;
-use crate::rt;
 use crate::services::remote::Rpc;
 use crate::shard::Shard;
-use crate::types::{PartitionId, TopicId};
+use millrace_base::node_id::NodeId;
+use millrace_meta::Image;
+use millrace_meta::mirrors::MirrorState;
+use millrace_rt as rt;
+use millrace_types::{PartitionId, TopicId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::rc::Rc;

@@ -2,14 +2,14 @@
 
 use super::client::SourceClient;
 use super::{Findings, Mirroring, describe};
-use crate::coord::pattern::Pattern;
-use crate::meta::internal_topics::{InternalTopic, SCHEMAS_TOPIC};
-use crate::meta::mirrors::settings::{CopiedSettings, SourceSetting};
-use crate::meta::mirrors::{MirrorChange, MirrorSpec};
-use crate::meta::{Command, FeatureLevel, Image};
 use crate::mirror::source::{ResourceError, SourceError, SourceMetadata, SourceTopic};
-use crate::rt;
-use crate::types::{LeaderEpoch, TopicId};
+use millrace_coord::pattern::Pattern;
+use millrace_meta::internal_topics::{InternalTopic, SCHEMAS_TOPIC};
+use millrace_meta::mirrors::settings::{CopiedSettings, SourceSetting};
+use millrace_meta::mirrors::{MirrorChange, MirrorSpec};
+use millrace_meta::{Command, FeatureLevel, Image};
+use millrace_rt as rt;
+use millrace_types::{LeaderEpoch, TopicId};
 use std::collections::BTreeMap;
 
 const TOPICS_PER_REQUEST: usize = 200;

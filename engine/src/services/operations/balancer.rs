@@ -1,11 +1,11 @@
 //! The balancer: runs the planner on the controller whenever it has a cause, and proposes the planned reassignments.
 
 use super::Operations;
-use crate::meta::operations::Operation;
-use crate::meta::planner::{self, Plan, PlanInputs};
-use crate::meta::{Command, Image, MetaError};
-use crate::rt::{self, Mono};
-use crate::types::PartitionId;
+use millrace_meta::operations::Operation;
+use millrace_meta::planner::{self, Plan, PlanInputs};
+use millrace_meta::{Command, Image, MetaError};
+use millrace_rt::{self as rt, Mono};
+use millrace_types::PartitionId;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

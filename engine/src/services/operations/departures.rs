@@ -1,11 +1,11 @@
 //! Validates and starts the departure of a node, and cancels departures and reassignments.
 
 use super::{ClusterResponse, Operations};
-use crate::meta::operations::{Departure, Operation};
-use crate::meta::reassignment::ReassignmentRequest;
-use crate::meta::stop_check::Names;
-use crate::meta::{ApplyError, Command, Image, MetaError, PartitionMeta, machine};
-use crate::types::PartitionId;
+use millrace_meta::operations::{Departure, Operation};
+use millrace_meta::reassignment::ReassignmentRequest;
+use millrace_meta::stop_check::Names;
+use millrace_meta::{ApplyError, Command, Image, MetaError, PartitionMeta, machine};
+use millrace_types::PartitionId;
 
 /// The most partitions in one metadata command.
 const REQUESTS_MAX: usize = 10_000;

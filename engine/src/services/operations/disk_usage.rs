@@ -1,14 +1,14 @@
 //! The RPC with which the planner and progress reports learn the capacity of the nodes and the state of their replicas.
 
 use super::Operations;
-use crate::meta::controller::SESSION_MS;
-use crate::meta::planner::{DiskSpace, DiskUsage, PlanInputs};
-use crate::node_id::NodeId;
 use crate::replica::Replica;
-use crate::rt;
 use crate::services::remote::Rpc;
 use crate::shard::Shard;
-use crate::types::PartitionId;
+use millrace_base::node_id::NodeId;
+use millrace_meta::controller::SESSION_MS;
+use millrace_meta::planner::{DiskSpace, DiskUsage, PlanInputs};
+use millrace_rt as rt;
+use millrace_types::PartitionId;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,12 +1,12 @@
 //! `--accept-data-loss`: lists the records that are lost with a dead node, and elects leaders without them.
 
 use super::Operations;
-use crate::meta::unclean_election::{
+use crate::services::elections::{BATCH_PARTITIONS_MAX, LogEnds};
+use millrace_meta::unclean_election::{
     AwaitedReplicas, UncleanElection, UncleanElectionTrigger, is_gone,
 };
-use crate::meta::{ApplyError, Image, MetaError, PartitionMeta};
-use crate::services::elections::{BATCH_PARTITIONS_MAX, LogEnds};
-use crate::types::PartitionId;
+use millrace_meta::{ApplyError, Image, MetaError, PartitionMeta};
+use millrace_types::PartitionId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,9 +1,9 @@
 //! The controller's bookkeeping: records outages, removes departed nodes, and takes the stop permit back.
 
 use super::Operations;
-use crate::meta::operations::{Operation, Outage, StopPermit};
-use crate::meta::{Image, QuorumRole, stop_check};
-use crate::rt::{self, Mono};
+use millrace_meta::operations::{Operation, Outage, StopPermit};
+use millrace_meta::{Image, QuorumRole, stop_check};
+use millrace_rt::{self as rt, Mono};
 use std::time::Duration;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);

@@ -1,7 +1,7 @@
 //! The requests for cluster operations and their responses. They travel as JSON, whose names must not change.
 
-use crate::meta::operations::{BalancerSettings, Departure};
-use crate::meta::stop_check::StopVerdict;
+use millrace_meta::operations::{BalancerSettings, Departure};
+use millrace_meta::stop_check::StopVerdict;
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -11,16 +11,16 @@ mod messages;
 mod progress;
 mod stopping;
 
-use crate::meta::operations::Operation;
-use crate::meta::unclean_election::{UncleanElectionTrigger, recovering_partitions};
-use crate::meta::{Command, FeatureLevel, MetaError, limits, machine};
-use crate::rt::{self, Class};
 use crate::shard::Shard;
 pub use forced_removal::{DataLoss, DataLossRequest};
 pub use messages::{
     ClusterProgress, ClusterRequest, ClusterResponse, DepartureProgress, KeptSpare,
     ReassignmentProgress, Stalled,
 };
+use millrace_meta::operations::Operation;
+use millrace_meta::unclean_election::{UncleanElectionTrigger, recovering_partitions};
+use millrace_meta::{Command, FeatureLevel, MetaError, limits, machine};
+use millrace_rt::{self as rt, Class};
 use std::cell::Cell;
 use std::rc::Rc;
 pub use stopping::Readiness;

@@ -6,15 +6,15 @@ use super::forced_removal::Forecast;
 use super::messages::{
     ClusterProgress, DepartureProgress, KeptSpare, ReassignmentProgress, Stalled,
 };
-use crate::meta::fitness::ClusterFitness;
-use crate::meta::operations::Departure;
-use crate::meta::planner::{Obstacle, PlanInputs, nodes_without_room};
-use crate::meta::unclean_election::awaited_by_recovery;
-use crate::meta::{Image, PartitionMeta, QuorumRole, Topic};
-use crate::node_id::NodeId;
 use crate::services::remote::Rpc;
 use crate::shard::Shard;
-use crate::types::PartitionId;
+use millrace_base::node_id::NodeId;
+use millrace_meta::fitness::ClusterFitness;
+use millrace_meta::operations::Departure;
+use millrace_meta::planner::{Obstacle, PlanInputs, nodes_without_room};
+use millrace_meta::unclean_election::awaited_by_recovery;
+use millrace_meta::{Image, PartitionMeta, QuorumRole, Topic};
+use millrace_types::PartitionId;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;

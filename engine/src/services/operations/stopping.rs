@@ -2,11 +2,11 @@
 
 use super::Operations;
 use super::housekeeping::PERMIT_OFFLINE_MAX;
-use crate::meta::operations::Operation;
-use crate::meta::stop_check::{self, StopVerdict};
-use crate::meta::{ApplyError, FeatureLevel, MetaError};
-use crate::node_id::NodeId;
-use crate::rt::{self, dns};
+use millrace_base::node_id::NodeId;
+use millrace_meta::operations::Operation;
+use millrace_meta::stop_check::{self, StopVerdict};
+use millrace_meta::{ApplyError, FeatureLevel, MetaError};
+use millrace_rt::{self as rt, dns};
 use serde::Serialize;
 use std::time::Duration;
 

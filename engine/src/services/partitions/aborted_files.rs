@@ -1,12 +1,12 @@
-//! Schedules the upkeep of the files of aborted transactions: see [`crate::log::aborted`].
+//! Schedules the upkeep of the files of aborted transactions: see [`millrace_storage::log::aborted`].
 
 use super::Partitions;
-use crate::data_dirs::DataDirIndex;
-use crate::log::PartitionLog;
-use crate::log::aborted::AbortedWork;
-use crate::log::writeback::is_skipped;
-use crate::meta::FeatureLevel;
-use crate::rt::{self, Class};
+use millrace_meta::FeatureLevel;
+use millrace_rt::{self as rt, Class};
+use millrace_storage::data_dirs::DataDirIndex;
+use millrace_storage::log::PartitionLog;
+use millrace_storage::log::aborted::AbortedWork;
+use millrace_storage::log::writeback::is_skipped;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

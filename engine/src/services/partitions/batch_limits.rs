@@ -1,14 +1,14 @@
 //! Batch size limits that follow from the memory of this node and of the other replicas.
 
 use super::Partitions;
-use crate::error::{PartitionError, SizeLimit};
-use crate::meta::delta::ImageDelta;
-use crate::meta::{Image, Overrides, Topic, TopicConfig};
-use crate::node_id::NodeId;
 use crate::replica::Replica;
 use crate::shard::Shard;
 use crate::shard::limits::Limit;
-use crate::types::limits::BATCH_BYTES_MAX;
+use millrace_base::error::{PartitionError, SizeLimit};
+use millrace_base::node_id::NodeId;
+use millrace_meta::delta::ImageDelta;
+use millrace_meta::{Image, Overrides, Topic, TopicConfig};
+use millrace_types::limits::BATCH_BYTES_MAX;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;

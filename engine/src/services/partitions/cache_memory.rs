@@ -3,8 +3,8 @@
 //! The read cache may use whatever the journal leaves. Beyond its *reserve*, it gives way as records are appended.
 
 use super::Partitions;
-use crate::log::read_cache::ReadCache;
 use futures_lite::future::or;
+use millrace_storage::log::read_cache::ReadCache;
 use std::rc::Rc;
 
 /// The reserve is `1 / RESERVE_DIVISOR` of the memory that the journal could do without. It grows to three times that while consumers

@@ -4,21 +4,21 @@
 //! lists the new segment.
 
 use super::Partitions;
-use crate::coord::GROUP_TOPIC;
-use crate::data_dirs::DataDirIndex;
-use crate::injected_bug::InjectedBug;
-use crate::log::compact::pass::CompactionPass;
-use crate::log::compact::swap::{self, SegmentSwap};
-use crate::log::compact::throttle::CompactionThrottle;
-use crate::log::compact::{
+use crate::replica::Replica;
+use crate::shard::{FixedMap, Shard};
+use millrace_base::injected_bug::InjectedBug;
+use millrace_coord::GROUP_TOPIC;
+use millrace_rt::{self as rt, Mono};
+use millrace_storage::data_dirs::DataDirIndex;
+use millrace_storage::log::compact::pass::CompactionPass;
+use millrace_storage::log::compact::swap::{self, SegmentSwap};
+use millrace_storage::log::compact::throttle::CompactionThrottle;
+use millrace_storage::log::compact::{
     CleanableRange, SourceSegment, cleanable_range, finalized_sources, first_dirty_timestamp,
     group_segments, roll_if_overdue, writeback_needed,
 };
-use crate::log::removal::RemovalReason;
-use crate::replica::Replica;
-use crate::rt::{self, Mono};
-use crate::shard::{FixedMap, Shard};
-use crate::types::{Offset, PartitionId};
+use millrace_storage::log::removal::RemovalReason;
+use millrace_types::{Offset, PartitionId};
 use std::cell::{Cell, RefCell};
 use std::io;
 use std::path::PathBuf;
@@ -456,9 +456,9 @@ impl Cleaner<'_> {
 #[cfg(test)]
 mod tests {
     use crate::api::{EngineConfig, Mailboxes};
-    use crate::log::compact::map::OffsetMap;
     use crate::node;
-    use crate::rt::sim::{Sim, SimConfig};
+    use millrace_rt::sim::{Sim, SimConfig};
+    use millrace_storage::log::compact::map::OffsetMap;
 
     #[test]
     fn default_memory_of_a_shard_maps_ten_million_keys_in_five_passes() {

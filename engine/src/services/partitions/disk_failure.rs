@@ -9,15 +9,15 @@
 //! - Any other shard saves the [stranded] entries of its offline logs before a checkpoint skips them.
 
 use super::Partitions;
-use crate::data_dirs::{DataDirIndex, DataDirs};
-use crate::injected_bug::InjectedBug;
-use crate::log::PartitionLog;
-use crate::log::stranded::{self, StrandedFiles};
-use crate::manifest::DIRECTORY_FILE;
-use crate::rt::fs::Space;
-use crate::rt::{self, Class, Notified, Notify, ResourceShortage, Semaphore};
 use crate::shard::Shard;
-use crate::types::{JournalSequence, Offset, PartitionId};
+use millrace_base::injected_bug::InjectedBug;
+use millrace_rt::fs::Space;
+use millrace_rt::{self as rt, Class, Notified, Notify, ResourceShortage, Semaphore};
+use millrace_storage::data_dirs::{DataDirIndex, DataDirs};
+use millrace_storage::log::PartitionLog;
+use millrace_storage::log::stranded::{self, StrandedFiles};
+use millrace_storage::manifest::DIRECTORY_FILE;
+use millrace_types::{JournalSequence, Offset, PartitionId};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;

@@ -1,8 +1,8 @@
 //! Limits concurrent disk work for each data directory separately, so that a disk that hangs holds only its own permits.
 
-use crate::data_dirs::DataDirIndex;
-use crate::log::PartitionLog;
-use crate::rt::{Permit, Semaphore};
+use millrace_rt::{Permit, Semaphore};
+use millrace_storage::data_dirs::DataDirIndex;
+use millrace_storage::log::PartitionLog;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 

@@ -17,13 +17,13 @@ mod probe;
 pub use board::DiskSpaceBoard;
 
 use super::Partitions;
-use crate::data_dirs::DataDirIndex;
-use crate::error::PartitionError;
-use crate::rt::{self, Notify, ResourceShortage};
 use crate::shard::Shard;
 use crate::shard::config::ShardConfig;
-use crate::types::PartitionId;
-use crate::types::limits::BLOCK_BYTES;
+use millrace_base::error::PartitionError;
+use millrace_rt::{self as rt, Notify, ResourceShortage};
+use millrace_storage::data_dirs::DataDirIndex;
+use millrace_types::PartitionId;
+use millrace_types::limits::BLOCK_BYTES;
 use std::cell::{Cell, RefCell};
 use std::io;
 use std::path::PathBuf;

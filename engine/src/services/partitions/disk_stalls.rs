@@ -1,19 +1,19 @@
 //! Keeps a stalled disk from blocking the shards whose journal is on another one.
 //!
 //! Writeback depends on other disks for the segments of moved replicas, and for the checkpoint. Each such [`Step`] runs as a task. If
-//! a step makes no progress while appends wait, writeback continues without it: the journal [retains](crate::journal::Journal::retain)
+//! a step makes no progress while appends wait, writeback continues without it: the journal [retains](millrace_storage::journal::Journal::retain)
 //! its files instead of recycling them. Nothing is stored about a stall, so a crash only replays a longer journal.
 //!
 //! If the journal itself is blocked, its shard rejects appends. A request that waited would hold up the later responses on its connection,
 //! including those for partitions on other disks.
 
 use super::Partitions;
-use crate::data_dirs::DataDirIndex;
-use crate::log::PartitionLog;
-use crate::log::io_progress::SegmentActivity;
-use crate::rt::{self, Class, Notified, Notify};
 use crate::shard::Shard;
-use crate::types::{JournalSequence, PartitionId};
+use millrace_rt::{self as rt, Class, Notified, Notify};
+use millrace_storage::data_dirs::DataDirIndex;
+use millrace_storage::log::PartitionLog;
+use millrace_storage::log::io_progress::SegmentActivity;
+use millrace_types::{JournalSequence, PartitionId};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;

@@ -3,8 +3,8 @@
 //! A pass competes with producers for the disk, so a busy shard collects deletions for half of that time.
 
 use super::Partitions;
-use crate::log::erasure::trim_recycled;
-use crate::rt::{self, Mono};
+use millrace_rt::{self as rt, Mono};
+use millrace_storage::log::erasure::trim_recycled;
 use std::time::Duration;
 
 /// How long a quiet shard collects deletions.

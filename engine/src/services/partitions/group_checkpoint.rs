@@ -1,7 +1,7 @@
 //! Lets concurrent callers share a checkpoint. Each covers all partitions of the shard, so one per partition would take quadratic time.
 
 use super::Partitions;
-use crate::rt::Semaphore;
+use millrace_rt::Semaphore;
 use std::cell::Cell;
 use std::io;
 
@@ -41,7 +41,8 @@ impl Partitions {
 mod tests {
     use crate::api::{EngineConfig, Mailboxes};
     use crate::node;
-    use crate::rt::{self, sim::Sim, sim::SimConfig};
+    use millrace_rt as rt;
+    use millrace_rt::sim::{Sim, SimConfig};
 
     #[test]
     fn callers_that_arrive_during_a_checkpoint_share_the_next_one() {

@@ -3,10 +3,10 @@
 //! Both may have to scan records from before the last restart.
 
 use super::Partitions;
-use crate::log::PartitionLog;
-use crate::log::active_index::save_if_due;
-use crate::log::finalize::{RestoredSegments, finalize_one, preload_restored};
-use crate::rt;
+use millrace_rt as rt;
+use millrace_storage::log::PartitionLog;
+use millrace_storage::log::active_index::save_if_due;
+use millrace_storage::log::finalize::{RestoredSegments, finalize_one, preload_restored};
 use std::io;
 use std::rc::Rc;
 use std::time::Duration;

@@ -1,12 +1,12 @@
 //! DescribeLogDirs and AlterReplicaLogDirs. Kafka's *log directories* are the data directories of this node.
 
 use super::Partitions;
-use crate::data_dirs::{DataDirIndex, DataDirs};
-use crate::error::PartitionError;
-use crate::log::moves::{has_movable_name, write_placement};
-use crate::requests::{AlterLogDirError, LogDirDescription, LogDirUsage, ReplicaUsage};
-use crate::rt;
-use crate::types::PartitionId;
+use millrace_base::error::PartitionError;
+use millrace_rt as rt;
+use millrace_storage::data_dirs::{DataDirIndex, DataDirs};
+use millrace_storage::log::moves::{has_movable_name, write_placement};
+use millrace_storage::requests::{AlterLogDirError, LogDirDescription, LogDirUsage, ReplicaUsage};
+use millrace_types::PartitionId;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 

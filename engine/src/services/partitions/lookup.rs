@@ -3,15 +3,15 @@
 
 use super::log_dirs::log_dir_name;
 use super::{Partitions, tier};
-use crate::data_dirs::DataDirIndex;
-use crate::error::PartitionError;
-use crate::records::search::{RecordTime, TimestampQuery};
-use crate::requests::{
+use crate::shard::Shard;
+use millrace_base::error::PartitionError;
+use millrace_records::search::{RecordTime, TimestampQuery};
+use millrace_rt::{self as rt, Mono};
+use millrace_storage::data_dirs::DataDirIndex;
+use millrace_storage::requests::{
     ActiveProducer, Diverging, ListedOffset, LogDirs, OffsetSpec, PartitionUsage,
 };
-use crate::rt::{self, Mono};
-use crate::shard::Shard;
-use crate::types::{LeaderEpoch, Offset, PartitionId};
+use millrace_types::{LeaderEpoch, Offset, PartitionId};
 use std::future::{Future, poll_fn};
 use std::pin::pin;
 use std::rc::Rc;

@@ -1,14 +1,14 @@
 //! The writes to a mirror partition, and what its origin means for the writes of clients.
 
 use super::{Partitions, clock_now};
-use crate::error::PartitionError;
-use crate::meta::mirrors::PartitionOrigin;
-use crate::meta::producer_ids;
-use crate::meta::tiers::PartitionTier;
-use crate::records::BatchHeader;
 use crate::replica::Replica;
-use crate::types::limits::COMMIT_BYTES;
-use crate::types::{JournalSequence, Offset};
+use millrace_base::error::PartitionError;
+use millrace_meta::mirrors::PartitionOrigin;
+use millrace_meta::producer_ids;
+use millrace_meta::tiers::PartitionTier;
+use millrace_records::BatchHeader;
+use millrace_types::limits::COMMIT_BYTES;
+use millrace_types::{JournalSequence, Offset};
 use std::rc::Rc;
 
 impl Partitions {

@@ -5,17 +5,17 @@
 
 use super::log_dirs::find_log_dir;
 use super::{Partitions, partition_dir};
-use crate::data_dirs::DataDirIndex;
-use crate::log::PartitionLog;
-use crate::log::moves::{
+use crate::shard::Shard;
+use millrace_rt::{self as rt, Class, Mono, Notify, Permit};
+use millrace_storage::data_dirs::DataDirIndex;
+use millrace_storage::log::PartitionLog;
+use millrace_storage::log::moves::{
     CopyProgress, FutureLog, MoveError, PLACEMENT_FILE, PLACEMENT_FILE_BYTES_MAX, has_movable_name,
     remove_moved,
 };
-use crate::manifest::DIRECTORY_FILE;
-use crate::rt::{self, Class, Mono, Notify, Permit};
-use crate::shard::Shard;
-use crate::types::limits::BLOCK_BYTES;
-use crate::types::{Offset, PartitionId};
+use millrace_storage::manifest::DIRECTORY_FILE;
+use millrace_types::limits::BLOCK_BYTES;
+use millrace_types::{Offset, PartitionId};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::io;
@@ -465,14 +465,15 @@ impl Mover<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::{Acks, AppendItem, EngineConfig, Mailboxes};
-    use crate::log::truncate::TruncationReason;
-    use crate::meta::{Command, ConfigEdit};
+    use crate::api::{EngineConfig, Mailboxes};
     use crate::node::{self, ShardShutdown};
-    use crate::records::build;
-    use crate::rt::sim::{CrashPolicy, Sim, SimConfig};
     use crate::services::partitions::clock_now;
-    use crate::types::TopicId;
+    use millrace_meta::{Command, ConfigEdit};
+    use millrace_records::build;
+    use millrace_rt::sim::{CrashPolicy, Sim, SimConfig};
+    use millrace_storage::log::truncate::TruncationReason;
+    use millrace_storage::requests::{Acks, AppendItem};
+    use millrace_types::TopicId;
     use std::path::Path;
 
     const ID: PartitionId = PartitionId::new(TopicId([1; 16]), 0);

@@ -3,8 +3,8 @@
 //! A flush takes as long as the device needs for everything written before it, so each burst of segment writes delays a journal commit.
 //! All workers of a shard therefore take their turns from one schedule.
 
-use crate::rt::Mono;
-use crate::types::limits::IO_BYTES_MAX;
+use millrace_rt::Mono;
+use millrace_types::limits::IO_BYTES_MAX;
 use std::cell::Cell;
 use std::time::Duration;
 

@@ -3,13 +3,13 @@
 //! Partitions are measured periodically, so accounting adds no work to an append.
 
 use super::Partitions;
-use crate::log::PartitionLog;
-use crate::log::footprint::MemoryFootprint;
-use crate::rt::{self, Notify};
 use crate::shard::Shard;
 use crate::shard::limits::Limit;
 use crate::shard::overhead::OverheadKind;
-use crate::types::{Offset, PartitionId};
+use millrace_rt::{self as rt, Notify};
+use millrace_storage::log::PartitionLog;
+use millrace_storage::log::footprint::MemoryFootprint;
+use millrace_types::{Offset, PartitionId};
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::rc::Rc;

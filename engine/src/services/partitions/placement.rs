@@ -2,9 +2,9 @@
 
 use super::Partitions;
 use super::disk_space::DiskSpaceState;
-use crate::data_dirs::DataDirIndex;
 use crate::shard::FixedMap;
-use crate::types::PartitionId;
+use millrace_storage::data_dirs::DataDirIndex;
+use millrace_types::PartitionId;
 use std::cell::RefCell;
 
 /// The partitions that are not in the shard's home directory.

@@ -5,25 +5,25 @@
 //! never be stored otherwise.
 
 use super::Partitions;
-use crate::error::PartitionError;
-use crate::log::append::check_size;
-use crate::log::decompress::{
-    self, DecompressedSink, DecompressingValidator, DiscardSink, RecordSizeLimit,
-};
-use crate::log::recompress::{self, Recompressor, codec_of};
-use crate::log::validate::RecordValidator;
-use crate::meta::TopicConfig;
-use crate::records::framing::Summary;
-use crate::records::schema_tags::{TagCollector, TagUse};
-use crate::records::{BatchHeader, Checked, Codec, claimed_codec, inflate};
-use crate::requests::AppendItem;
-use crate::rt::{self, Permit, Semaphore};
 use crate::shard::Shard;
 use crate::shard::limits::Limit;
 use crate::shard::overhead::{Charge, OverheadKind};
-use crate::types::PartitionId;
-use crate::types::limits::BATCH_HEADER_BYTES;
 use bytes::Bytes;
+use millrace_base::error::PartitionError;
+use millrace_meta::TopicConfig;
+use millrace_records::framing::Summary;
+use millrace_records::schema_tags::{TagCollector, TagUse};
+use millrace_records::{BatchHeader, Checked, Codec, claimed_codec, inflate};
+use millrace_rt::{self as rt, Permit, Semaphore};
+use millrace_storage::log::append::check_size;
+use millrace_storage::log::decompress::{
+    self, DecompressedSink, DecompressingValidator, DiscardSink, RecordSizeLimit,
+};
+use millrace_storage::log::recompress::{self, Recompressor, codec_of};
+use millrace_storage::log::validate::RecordValidator;
+use millrace_storage::requests::AppendItem;
+use millrace_types::PartitionId;
+use millrace_types::limits::BATCH_HEADER_BYTES;
 use std::sync::Arc;
 
 /// A batch that has passed all validation that does not depend on the partition's state.

@@ -8,12 +8,14 @@
 
 use super::Partitions;
 use super::append::clock_now;
-use crate::error::PartitionError;
-use crate::log::producers::{EvictionCandidate, EvictionRank, LogProducers, eviction_threshold};
-use crate::meta::FeatureLevel;
 use crate::replica::Replica;
 use crate::shard::Shard;
 use crate::shard::limits::Limit;
+use millrace_base::error::PartitionError;
+use millrace_meta::FeatureLevel;
+use millrace_storage::log::producers::{
+    EvictionCandidate, EvictionRank, LogProducers, eviction_threshold,
+};
 use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;

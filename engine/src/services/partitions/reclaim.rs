@@ -1,10 +1,12 @@
 //! Reclaims the disk space of deleted records and deleted topics, without waiting for further appends.
 
 use super::{Partitions, remove_gradually};
-use crate::log::directory::{anonymous_deleted_dir, deleted_dir, has_valid_length, read_topic_id};
 use crate::replica::Replica;
-use crate::rt;
-use crate::types::Offset;
+use millrace_rt as rt;
+use millrace_storage::log::directory::{
+    anonymous_deleted_dir, deleted_dir, has_valid_length, read_topic_id,
+};
+use millrace_types::Offset;
 use std::io;
 use std::path::PathBuf;
 use std::rc::Rc;

@@ -4,7 +4,7 @@
 //! producers by 100 ms. Large files are therefore truncated in steps first.
 
 use super::Partitions;
-use crate::rt::{self, File, OpenOptions};
+use millrace_rt::{self as rt, File, OpenOptions};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;

@@ -1,8 +1,8 @@
 //! The periodic retention check of a shard, which also expires idle producers.
 
 use super::{Partitions, reclaim, segment_pool};
-use crate::meta::config::tiering::RetentionLimits;
-use crate::rt::{self, Class};
+use millrace_meta::config::tiering::RetentionLimits;
+use millrace_rt::{self as rt, Class};
 use std::time::Duration;
 
 /// Runs the check every `log.retention.check.interval.ms`, until the shard stops.

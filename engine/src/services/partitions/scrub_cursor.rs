@@ -2,10 +2,10 @@
 //!
 //! The file is only a hint. It exists during long passes, and a pass without it starts at the beginning.
 
-use crate::meta::FeatureLevel;
-use crate::rt::{self, Mono};
 use crate::shard::Shard;
-use crate::types::{Offset, PartitionId};
+use millrace_meta::FeatureLevel;
+use millrace_rt::{self as rt, Mono};
+use millrace_types::{Offset, PartitionId};
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::path::PathBuf;

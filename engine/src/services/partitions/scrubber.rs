@@ -5,14 +5,14 @@
 
 use super::Partitions;
 use super::scrub_cursor::ScrubCursor;
-use crate::log::PartitionLog;
-use crate::log::segment::SegmentFiles;
-use crate::log::segments::SegmentSource;
-use crate::rt::{self, ResourceShortage};
 use crate::shard::Shard;
-use crate::types::limits::{BLOCK_BYTES, SCRUB_CORRUPT_BLOCKS_MAX, SCRUB_READ_BYTES};
-use crate::types::{Offset, PartitionId};
 use hashbrown::HashSet;
+use millrace_rt::{self as rt, ResourceShortage};
+use millrace_storage::log::PartitionLog;
+use millrace_storage::log::segment::SegmentFiles;
+use millrace_storage::log::segments::SegmentSource;
+use millrace_types::limits::{BLOCK_BYTES, SCRUB_CORRUPT_BLOCKS_MAX, SCRUB_READ_BYTES};
+use millrace_types::{Offset, PartitionId};
 use std::cell::{Cell, RefCell};
 use std::io;
 use std::rc::Rc;

@@ -1,9 +1,9 @@
 //! Returns the disk space of a shard's [`SegmentPool`]: of expired and evicted files, of leftovers at startup, and at shutdown.
 
 use super::Partitions;
-use crate::data_dirs::DataDirIndex;
-use crate::log::pool::SegmentPool;
-use crate::rt::{self, Class};
+use millrace_rt::{self as rt, Class};
+use millrace_storage::data_dirs::DataDirIndex;
+use millrace_storage::log::pool::SegmentPool;
 use std::path::Path;
 use std::time::Duration;
 

@@ -1,19 +1,19 @@
 //! The requests of a tiered partition that reach below its local start, and its state in the metadata.
 
 use super::Partitions;
-use crate::error::PartitionError;
-use crate::log::PartitionLog;
-use crate::log::removal::RemovalReason;
-use crate::log::tier::LogTier;
-use crate::log::time_lookup::TimeSearch;
-use crate::meta::Command;
-use crate::meta::tiers::{PartitionTier, TierChange};
-use crate::records::search::{RecordTime, TimestampQuery};
 use crate::replica::Replica;
-use crate::rt;
-use crate::tier::read::{Block, RemoteBatches};
-use crate::tier::{RemoteLog, TierError};
-use crate::types::{LeaderEpoch, Offset};
+use millrace_base::error::PartitionError;
+use millrace_meta::Command;
+use millrace_meta::tiers::{PartitionTier, TierChange};
+use millrace_records::search::{RecordTime, TimestampQuery};
+use millrace_rt as rt;
+use millrace_storage::log::PartitionLog;
+use millrace_storage::log::removal::RemovalReason;
+use millrace_storage::log::tier::LogTier;
+use millrace_storage::log::time_lookup::TimeSearch;
+use millrace_tier::read::{Block, RemoteBatches};
+use millrace_tier::{RemoteLog, TierError};
+use millrace_types::{LeaderEpoch, Offset};
 use std::future::Future;
 use std::rc::Rc;
 use std::time::Duration;

@@ -1,10 +1,10 @@
 //! Tracks which replicas have had client traffic, so that a sample costs nothing for idle partitions.
 
 use super::Partitions;
-use crate::records::BatchHeader;
 use crate::replica::{Replica, Traffic};
-use crate::requests::RecordChunk;
-use crate::types::{Offset, PartitionId};
+use millrace_records::BatchHeader;
+use millrace_storage::requests::RecordChunk;
+use millrace_types::{Offset, PartitionId};
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 

@@ -1,8 +1,8 @@
 //! Prepares the segments of logs with large batches for write-through.
 
 use super::Partitions;
-use crate::meta::FeatureLevel;
-use crate::rt::join_all;
+use millrace_meta::FeatureLevel;
+use millrace_rt::join_all;
 
 /// Each preparation flushes a directory, and concurrent ones share the file system's commit.
 const LOGS_AT_ONCE: usize = 16;

@@ -6,22 +6,24 @@
 use super::Partitions;
 use super::disk_stalls::Step;
 use super::pacer::{FillRate, Pacer};
-use crate::checkpoint::{Checkpoint, CheckpointWriter, PartPaths, PartitionState};
-use crate::data_dirs::DataDirIndex;
-use crate::error::PartitionError;
-use crate::injected_bug::InjectedBug;
-use crate::log::PartitionLog;
-use crate::log::directory::claim_directories;
-use crate::log::finalize::{RestoredSegments, finalize_active, finalize_closed, preload_restored};
-use crate::log::segment::SegmentFiles;
-use crate::log::writeback::{WritebackPass, has_journal_only_segment, is_skipped};
-use crate::log_bounds::LogBoundsFile;
-use crate::meta::FeatureLevel;
-use crate::rt::{self, Class, Mono, Notify, Semaphore, join_all};
 use crate::shard::Shard;
-use crate::types::JournalSequence;
-use crate::types::limits::{SEGMENT_WRITE_BYTES_IN_FLIGHT_MAX, WRITEBACK_PARTITIONS_AT_ONCE};
 use futures_lite::future::or;
+use millrace_base::error::PartitionError;
+use millrace_base::injected_bug::InjectedBug;
+use millrace_meta::FeatureLevel;
+use millrace_rt::{self as rt, Class, Mono, Notify, Semaphore, join_all};
+use millrace_storage::checkpoint::{Checkpoint, CheckpointWriter, PartPaths, PartitionState};
+use millrace_storage::data_dirs::DataDirIndex;
+use millrace_storage::log::PartitionLog;
+use millrace_storage::log::directory::claim_directories;
+use millrace_storage::log::finalize::{
+    RestoredSegments, finalize_active, finalize_closed, preload_restored,
+};
+use millrace_storage::log::segment::SegmentFiles;
+use millrace_storage::log::writeback::{WritebackPass, has_journal_only_segment, is_skipped};
+use millrace_storage::log_bounds::LogBoundsFile;
+use millrace_types::JournalSequence;
+use millrace_types::limits::{SEGMENT_WRITE_BYTES_IN_FLIGHT_MAX, WRITEBACK_PARTITIONS_AT_ONCE};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;

@@ -7,9 +7,9 @@ use super::{Remote, RemoteShard, Rpc, RpcError};
 use crate::peers::frame;
 use crate::peers::hello::Purpose;
 use crate::peers::{self, PeerConnection, PeerError};
-use crate::rt::{self, Class, Notified, Notify, OneSender};
-use crate::types::PartitionId;
 use futures_lite::future::or;
+use millrace_rt::{self as rt, Class, Notified, Notify, OneSender};
+use millrace_types::PartitionId;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::io;
@@ -198,7 +198,7 @@ impl Remote {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::rt::sim::{Sim, SimConfig};
+    use millrace_rt::sim::{Sim, SimConfig};
 
     #[test]
     fn timed_out_request_leaves_the_send_queue() {

@@ -4,13 +4,13 @@
 
 use super::wire::{self, Body, Request, Response};
 use super::{Remote, RpcError};
-use crate::node_id::NodeId;
 use crate::peers::frame::{self, Frame};
 use crate::peers::{PeerConnection, PeerReader};
-use crate::rt::{self, Class, Notify, Permit, Semaphore};
 use crate::shard::Shard;
-use crate::types::limits::RPCS_IN_FLIGHT_MAX;
 use futures_lite::future::or;
+use millrace_base::node_id::NodeId;
+use millrace_rt::{self as rt, Class, Notify, Permit, Semaphore};
+use millrace_types::limits::RPCS_IN_FLIGHT_MAX;
 use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::io;

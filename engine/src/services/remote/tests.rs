@@ -2,15 +2,15 @@
 
 use super::*;
 use crate::api::{EngineConfig, Mailboxes};
-use crate::meta::{Command, Overrides};
 use crate::node;
 use crate::peers;
 use crate::peers::frame::{self, FrameKind};
-use crate::requests::TxnMarker;
-use crate::rt::sim::{Sim, SimConfig};
-use crate::rt::{Class, Listener, join_all};
-use crate::types::{Offset, ProducerEpoch, TopicId};
 use futures_lite::future::zip;
+use millrace_meta::{Command, Overrides};
+use millrace_rt::sim::{Sim, SimConfig};
+use millrace_rt::{Class, Listener, join_all};
+use millrace_storage::requests::TxnMarker;
+use millrace_types::{Offset, ProducerEpoch, TopicId};
 use serde::Deserialize;
 use serde_json::{Value, json};
 

@@ -5,15 +5,15 @@
 
 use super::Replication;
 use super::wire::PartitionUpdate;
-use crate::capacity::Capacity;
-use crate::meta::Image;
 use crate::peers::hello::Purpose;
-use crate::rate_limits::BURST;
-use crate::rt::{self, Class, Mono};
 use crate::shard::{FixedMap, Shard};
-use crate::types::core_ids::node_of_core;
-use crate::types::limits::REPLICATION_WINDOW_BYTES;
-use crate::types::{Offset, PartitionId};
+use millrace_base::capacity::Capacity;
+use millrace_meta::Image;
+use millrace_rt::{self as rt, Class, Mono};
+use millrace_storage::rate_limits::BURST;
+use millrace_types::core_ids::node_of_core;
+use millrace_types::limits::REPLICATION_WINDOW_BYTES;
+use millrace_types::{Offset, PartitionId};
 use std::cell::{Cell, OnceCell};
 use std::time::Duration;
 
@@ -83,7 +83,7 @@ impl Lane {
     /// The lane for this node's replica of a partition, as far as the metadata decides it.
     pub fn of(image: &Image, id: PartitionId) -> Lane {
         let node = image.node_id;
-        let is_new = |meta: &&crate::meta::PartitionMeta| {
+        let is_new = |meta: &&millrace_meta::PartitionMeta| {
             meta.is_new_replica(node) && !meta.isr.contains(&node)
         };
         let (Some(topic), Some(meta)) = (

@@ -2,12 +2,12 @@
 //!
 //! ISR membership is not enough. A member counts only while it replicates from this leader and has been seen with every committed record.
 
-use crate::injected_bug::InjectedBug;
-use crate::meta::reassignment::Completion;
-use crate::meta::{Command, Image};
-use crate::node_id::NodeId;
 use crate::replica::{Replica, Role};
 use crate::shard::Shard;
+use millrace_base::injected_bug::InjectedBug;
+use millrace_base::node_id::NodeId;
+use millrace_meta::reassignment::Completion;
+use millrace_meta::{Command, Image};
 use std::rc::Rc;
 
 /// The most completions in one metadata command.

@@ -6,17 +6,17 @@
 use super::Replication;
 use super::subscriptions::ReplicaStamp;
 use super::wire::{SubscribeResponse, SubscribeStatus};
-use crate::data_dirs::DataDirIndex;
-use crate::error::PartitionError;
-use crate::injected_bug::InjectedBug;
-use crate::log::reset::ResetPoint;
-use crate::log::truncate::TruncationReason;
-use crate::meta::FeatureLevel;
-use crate::node_id::NodeId;
 use crate::replica::{Replica, Role};
-use crate::rt::{self, Class, Semaphore};
 use crate::services::copies::{DiscardPermit, ReadEpochs, ReadHistory};
-use crate::types::{Offset, PartitionId};
+use millrace_base::error::PartitionError;
+use millrace_base::injected_bug::InjectedBug;
+use millrace_base::node_id::NodeId;
+use millrace_meta::FeatureLevel;
+use millrace_rt::{self as rt, Class, Semaphore};
+use millrace_storage::data_dirs::DataDirIndex;
+use millrace_storage::log::reset::ResetPoint;
+use millrace_storage::log::truncate::TruncationReason;
+use millrace_types::{Offset, PartitionId};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -396,13 +396,14 @@ impl Replication {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::{Acks, AppendItem, EngineConfig, Mailboxes};
-    use crate::meta::Command;
+    use crate::api::{EngineConfig, Mailboxes};
     use crate::node::{self, ShardShutdown};
-    use crate::records::build;
-    use crate::rt::sim::{CrashPolicy, Sim, SimConfig};
     use crate::shard::Shard;
-    use crate::types::TopicId;
+    use millrace_meta::Command;
+    use millrace_records::build;
+    use millrace_rt::sim::{CrashPolicy, Sim, SimConfig};
+    use millrace_storage::requests::{Acks, AppendItem};
+    use millrace_types::TopicId;
 
     const ID: PartitionId = PartitionId::new(TopicId([1; 16]), 0);
     /// Within the compacted segment.

@@ -1,13 +1,13 @@
-//! Describes a partition's ISR for the [policy](crate::meta::isr_policy) as this shard sees it, and turns the decision into a change.
+//! Describes a partition's ISR for the [policy](millrace_meta::isr_policy) as this shard sees it, and turns the decision into a change.
 
 use super::isr::isr_change;
 use super::lag::FollowerLag;
-use crate::meta::isr_policy::{Decider, Decision, Fault, IsrView, Member, decide};
-use crate::meta::{Image, PartitionChange};
-use crate::node_id::NodeId;
 use crate::replica::{Replica, Role};
 use crate::shard::Shard;
 use crate::shard::fitness_board::Assessment;
+use millrace_base::node_id::NodeId;
+use millrace_meta::isr_policy::{Decider, Decision, Fault, IsrView, Member, decide};
+use millrace_meta::{Image, PartitionChange};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

@@ -5,12 +5,12 @@
 use super::Replication;
 use super::catch_up::{Lane, may_pace_return};
 use super::offline::load_offline_replicas;
-use crate::meta::PartitionMeta;
-use crate::meta::delta::ImageDelta;
-use crate::node_id::NodeId;
-use crate::rt::{self, Mono};
 use crate::shard::{FixedMap, Shard};
-use crate::types::PartitionId;
+use millrace_base::node_id::NodeId;
+use millrace_meta::PartitionMeta;
+use millrace_meta::delta::ImageDelta;
+use millrace_rt::{self as rt, Mono};
+use millrace_types::PartitionId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;

@@ -12,21 +12,21 @@ use super::wire::{
     self, LogStartReport, PartitionUpdate, SubscribeRequest, SubscribeResponse, SubscribeStatus,
 };
 use super::{Replication, write_items};
-use crate::error::PartitionError;
-use crate::injected_bug::InjectedBug;
-use crate::log::follower_append::FollowerAppendError;
 use crate::peers::frame::{self, FrameKind, unexpected};
 use crate::peers::frame_reader::{FrameReader, FrameRef};
 use crate::peers::{self, PeerConnection, PeerError, PeerReader, PeerWriter};
-use crate::records::{BatchHeader, CRC_START};
 use crate::replica::Replica;
 use crate::replica::Role;
-use crate::rt::{self, Class, Mono};
 use crate::services::partitions::clock_now;
 use crate::shard::Shard;
-use crate::types::{JournalSequence, LeaderEpoch, Offset, PartitionId};
 use futures_lite::future::or;
+use millrace_base::error::PartitionError;
+use millrace_base::injected_bug::InjectedBug;
 use millrace_plumbing::backoff::Backoff;
+use millrace_records::{BatchHeader, CRC_START};
+use millrace_rt::{self as rt, Class, Mono};
+use millrace_storage::log::follower_append::FollowerAppendError;
+use millrace_types::{JournalSequence, LeaderEpoch, Offset, PartitionId};
 use std::io;
 use std::rc::Rc;
 use std::time::Duration;
@@ -596,8 +596,8 @@ impl FollowerSession<'_> {
 mod tests {
     use super::super::testing::TestNode;
     use super::*;
-    use crate::rt::sim::{Sim, SimConfig};
     use crate::shard::FixedMap;
+    use millrace_rt::sim::{Sim, SimConfig};
     use std::cell::RefCell;
 
     fn keys<V>(map: &RefCell<FixedMap<PartitionId, V>>) -> Vec<PartitionId> {

@@ -4,13 +4,13 @@
 //! its acknowledgement, and no replica has anything to truncate. If a replica is slow, the leader settles for less: see [`DrainGoal`].
 
 use super::isr::isr_change;
-use crate::injected_bug::InjectedBug;
-use crate::meta::{Command, Image, MetaError, PartitionChange, PartitionMeta};
-use crate::node_id::NodeId;
 use crate::replica::Replica;
-use crate::rt::{self, Mono};
 use crate::shard::Shard;
-use crate::types::{LeaderEpoch, Offset, PartitionId};
+use millrace_base::injected_bug::InjectedBug;
+use millrace_base::node_id::NodeId;
+use millrace_meta::{Command, Image, MetaError, PartitionChange, PartitionMeta};
+use millrace_rt::{self as rt, Mono};
+use millrace_types::{LeaderEpoch, Offset, PartitionId};
 use serde::{Deserialize, Serialize};
 use std::rc::Rc;
 use std::time::Duration;

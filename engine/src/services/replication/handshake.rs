@@ -4,19 +4,19 @@ use super::catch_up::Lane;
 use super::isr::IsrRequests;
 use super::verification::activate;
 use super::wire::{SubscribeRequest, SubscribeResponse, SubscribeStatus};
-use crate::injected_bug::InjectedBug;
-use crate::log::PartitionLog;
-use crate::log::read::ReadRequest;
-use crate::log::summary::LogSummary;
-use crate::meta::isr_policy::Fault;
-use crate::node_id::NodeId;
-use crate::records::BatchHeader;
 use crate::replica::Replica;
 use crate::replica::Role;
 use crate::replica::completeness::LogExtent;
 use crate::shard::Shard;
-use crate::types::limits::BLOCK_BYTES;
-use crate::types::{LeaderEpoch, Offset};
+use millrace_base::injected_bug::InjectedBug;
+use millrace_base::node_id::NodeId;
+use millrace_meta::isr_policy::Fault;
+use millrace_records::BatchHeader;
+use millrace_storage::log::PartitionLog;
+use millrace_storage::log::read::ReadRequest;
+use millrace_storage::log::summary::LogSummary;
+use millrace_types::limits::BLOCK_BYTES;
+use millrace_types::{LeaderEpoch, Offset};
 use std::rc::Rc;
 
 /// The follower at the other end of a stream.

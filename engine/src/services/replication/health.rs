@@ -4,8 +4,8 @@
 //! and counts every replica on a node whose heartbeats it does not receive as offline.
 
 use super::Replication;
-use crate::meta::PartitionMeta;
 use crate::replica::Replica;
+use millrace_meta::PartitionMeta;
 use std::collections::BTreeSet;
 
 /// The state of the partitions that this shard counts.

@@ -1,5 +1,5 @@
 //! The leader's ISR maintenance: proposes adding followers that have caught up, and removing the members that the
-//! [ISR policy](crate::meta::isr_policy) names.
+//! [ISR policy](millrace_meta::isr_policy) names.
 //!
 //! The controller removes fenced nodes from the ISR in the same change that fences them, unless the leader has restarted and not yet
 //! verified that its log is complete (see `replica::completeness`).
@@ -20,16 +20,16 @@ use super::offline::offline_isr_changes;
 use super::verification::{report_completeness, verify};
 use super::watched::WatchedReplicas;
 use super::{Replication, trailing};
-use crate::meta::isr_policy::Fault;
-use crate::meta::{Command, PartitionChange};
-use crate::node_id::NodeId;
 use crate::replica::Replica;
 use crate::replica::Role;
-use crate::rt::{self, Notify};
 use crate::services::copies::schedule_repair;
 use crate::shard::Shard;
-use crate::types::PartitionId;
 use futures_lite::future::or;
+use millrace_base::node_id::NodeId;
+use millrace_meta::isr_policy::Fault;
+use millrace_meta::{Command, PartitionChange};
+use millrace_rt::{self as rt, Notify};
+use millrace_types::PartitionId;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;

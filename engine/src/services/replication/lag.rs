@@ -6,14 +6,14 @@
 //! A follower is *unresponsive* if it confirms nothing for a session timeout while records wait. A follower that advances on other
 //! partitions, or whose disk latency explains the wait, is only busy.
 
-use crate::meta::controller::SESSION_MS;
-use crate::meta::isr_policy::{Fault, PAUSE_MAX_MS};
-use crate::meta::unreplicated::Unreplicated;
-use crate::node_id::NodeId;
 use crate::replica::{Replica, Role};
-use crate::rt::{self, Mono};
 use crate::shard::{FixedMap, Shard};
-use crate::types::{LeaderEpoch, Offset, PartitionId};
+use millrace_base::node_id::NodeId;
+use millrace_meta::controller::SESSION_MS;
+use millrace_meta::isr_policy::{Fault, PAUSE_MAX_MS};
+use millrace_meta::unreplicated::Unreplicated;
+use millrace_rt::{self as rt, Mono};
+use millrace_types::{LeaderEpoch, Offset, PartitionId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;

@@ -13,22 +13,22 @@ use super::trailing::LagTracker;
 use super::wire::{
     self, LogStartReport, PartitionUpdate, SubscribeRequest, SubscribeResponse, SubscribeStatus,
 };
-use crate::injected_bug::InjectedBug;
-use crate::meta::Image;
-use crate::meta::isr_policy::Fault;
-use crate::node_id::NodeId;
 use crate::peers::frame::{FrameKind, unexpected};
 use crate::peers::frame_reader::{FrameReader, FrameRef};
 use crate::peers::hello::Hello;
 use crate::peers::{PeerReader, PeerWriter};
 use crate::replica::Replica;
 use crate::replica::Subscriber;
-use crate::rt::{self, Mono, Notify};
 use crate::shard::{FixedMap, Shard};
-use crate::types::limits::REPLICATION_WINDOW_BYTES;
-use crate::types::{LeaderEpoch, Offset, PartitionId};
 use disk_reads::{DiskRead, DiskReads};
 use futures_lite::future::or;
+use millrace_base::injected_bug::InjectedBug;
+use millrace_base::node_id::NodeId;
+use millrace_meta::Image;
+use millrace_meta::isr_policy::Fault;
+use millrace_rt::{self as rt, Mono, Notify};
+use millrace_types::limits::REPLICATION_WINDOW_BYTES;
+use millrace_types::{LeaderEpoch, Offset, PartitionId};
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::io;
@@ -553,11 +553,11 @@ mod tests {
     use super::super::testing::TestNode;
     use super::super::write_items;
     use super::*;
-    use crate::meta::Topic;
-    use crate::rt::sim::{Sim, SimConfig};
-    use crate::rt::{Listener, TcpStream};
-    use crate::types::TopicId;
     use futures_lite::future::zip;
+    use millrace_meta::Topic;
+    use millrace_rt::sim::{Sim, SimConfig};
+    use millrace_rt::{Listener, TcpStream};
+    use millrace_types::TopicId;
     use std::sync::Arc;
     use std::time::Duration;
 

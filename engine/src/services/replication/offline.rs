@@ -4,10 +4,10 @@
 //! unavailable until the node restarts with that disk.
 
 use super::wire::{SubscribeResponse, SubscribeStatus};
-use crate::meta::PartitionChange;
-use crate::node_id::NodeId;
 use crate::replica::Replica;
 use crate::shard::Shard;
+use millrace_base::node_id::NodeId;
+use millrace_meta::PartitionChange;
 use std::rc::Rc;
 
 /// The most replicas that leave the ISR in one metadata command.

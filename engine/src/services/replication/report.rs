@@ -1,15 +1,15 @@
 //! The node status that `millrace cluster status` needs and Kafka's APIs do not provide.
 
 use super::health::cannot_serve;
-use crate::error::PartitionError;
-use crate::meta::planner::rack_violations;
-use crate::meta::unclean_election::awaited_by_recovery;
-use crate::meta::{Image, MetaError, RetentionDefaults};
-use crate::rt;
 use crate::services::copies::set_aside_warnings;
 use crate::services::metadata::Metadata;
 use crate::shard::Shard;
 use crate::shard::fitness_board::NodeFault;
+use millrace_base::error::PartitionError;
+use millrace_meta::planner::rack_violations;
+use millrace_meta::unclean_election::awaited_by_recovery;
+use millrace_meta::{Image, MetaError, RetentionDefaults};
+use millrace_rt as rt;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;

@@ -4,11 +4,11 @@
 //! it has in memory, and reports those that still lack records.
 
 use super::Replication;
-use crate::meta::unreplicated::Unreplicated;
 use crate::replica::{Replica, Role};
-use crate::rt::{self, Mono};
 use crate::shard::FixedMap;
-use crate::types::PartitionId;
+use millrace_meta::unreplicated::Unreplicated;
+use millrace_rt::{self as rt, Mono};
+use millrace_types::PartitionId;
 use std::rc::Rc;
 use std::time::Duration;
 

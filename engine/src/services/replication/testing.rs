@@ -2,9 +2,9 @@
 
 use super::Replication;
 use crate::api::{EngineConfig, Mailboxes};
-use crate::meta::{Command, Overrides};
 use crate::node::{self, ShardShutdown};
-use crate::types::{PartitionId, TopicId};
+use millrace_meta::{Command, Overrides};
+use millrace_types::{PartitionId, TopicId};
 
 /// A node of one shard, with a partition that exists and one whose topic was deleted.
 pub(super) struct TestNode {

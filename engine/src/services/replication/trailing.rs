@@ -3,10 +3,10 @@
 //! A follower joins only once it has everything below the high watermark. Under continuous load, one with a slower disk or link than the
 //! ISR never gets there. The high watermark therefore waits for such a follower for a bounded time. The condition for joining is unchanged.
 
-use crate::node_id::NodeId;
 use crate::replica::Replica;
-use crate::rt::{self, Class, Mono};
-use crate::types::Offset;
+use millrace_base::node_id::NodeId;
+use millrace_rt::{self as rt, Class, Mono};
+use millrace_types::Offset;
 use std::rc::Rc;
 use std::time::Duration;
 

@@ -2,11 +2,11 @@
 //! See [`crate::replica::completeness`] for the rules.
 
 use super::isr::isr_change;
-use crate::meta::{PartitionChange, PartitionMeta};
-use crate::node_id::NodeId;
 use crate::replica::Replica;
 use crate::replica::completeness::{LeaderActivation, NodeState};
 use crate::shard::Shard;
+use millrace_base::node_id::NodeId;
+use millrace_meta::{PartitionChange, PartitionMeta};
 use std::rc::Rc;
 
 fn node_state(shard: &Rc<Shard>, node: NodeId) -> NodeState {

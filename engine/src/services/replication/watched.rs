@@ -1,9 +1,9 @@
 //! The replicas that ISR maintenance checks: those with recent events, and those with an unresolved condition.
 
 use super::completion::leads_reassignment;
-use crate::meta::Image;
 use crate::replica::{Replica, Role};
 use crate::shard::Shard;
+use millrace_meta::Image;
 use std::rc::Rc;
 
 /// Whether a replica needs checks although nothing happens to it.

@@ -2,8 +2,8 @@
 //!
 //! A message is a list of fixed-size, little-endian items. Its length is validated before any item is decoded.
 
-use crate::types::{LeaderEpoch, Offset, PartitionId, TopicId};
 use bytes::{Buf, BufMut};
+use millrace_types::{LeaderEpoch, Offset, PartitionId, TopicId};
 
 const PARTITION_BYTES: usize = 20;
 

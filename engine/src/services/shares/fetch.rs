@@ -6,20 +6,19 @@
 use super::Shares;
 use super::partitions::HostedSharePartition;
 use super::watch::{ShareWatch, Watch};
-use crate::coord::share::records::ShareKey;
-use crate::coord::share::{
+use crate::services::coordinators::now_ms;
+use crate::shard::Shard;
+use millrace_base::error::PartitionError;
+use millrace_coord::share::records::ShareKey;
+use millrace_coord::share::{
     AcquireRequest, Acquired, FetchedRange, ShareError, ShareFetchParams, ShareFetched,
     SharePartition, SharePartitionConfig,
 };
-use crate::error::PartitionError;
-use crate::records::BatchHeader;
-use crate::records::control::outcome;
-use crate::records::key_values;
-use crate::requests::{FetchItem, FetchOptions, Fetched};
-use crate::rt;
-use crate::services::coordinators::now_ms;
-use crate::shard::Shard;
-use crate::types::{LeaderEpoch, Offset, PartitionId};
+use millrace_records::control::outcome;
+use millrace_records::{BatchHeader, key_values};
+use millrace_rt as rt;
+use millrace_storage::requests::{FetchItem, FetchOptions, Fetched};
+use millrace_types::{LeaderEpoch, Offset, PartitionId};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;

@@ -6,12 +6,12 @@
 
 use super::Shares;
 use super::offsets::GROUP_BYTES;
-use crate::coord::share::records::ShareKey;
-use crate::coord::share::types::Partitions;
-use crate::coord::share::{ShareError, ShareHeartbeat, ShareHeartbeatResponse};
-use crate::coord::{GroupCoordinator, GroupCtx};
-use crate::rt;
-use crate::types::{Offset, PartitionId};
+use millrace_coord::share::records::ShareKey;
+use millrace_coord::share::types::Partitions;
+use millrace_coord::share::{ShareError, ShareHeartbeat, ShareHeartbeatResponse};
+use millrace_coord::{GroupCoordinator, GroupCtx};
+use millrace_rt as rt;
+use millrace_types::{Offset, PartitionId};
 use std::collections::BTreeSet;
 
 const CONCURRENT_INITIALIZATIONS_MAX: usize = 64;

@@ -17,11 +17,11 @@ pub use fetch::ShareFetchResult;
 pub use offsets::ShareOffsets;
 pub use watch::ShareWatch;
 
-use crate::coord::share::records::ShareKey;
-use crate::coord::share::{SHARE_TOPIC, ShareCoordinator, ShareSessions};
-use crate::rt::Semaphore;
 use crate::services::coordinators::CoordinatorHosts;
 use crate::shard::Shard;
+use millrace_coord::share::records::ShareKey;
+use millrace_coord::share::{SHARE_TOPIC, ShareCoordinator, ShareSessions};
+use millrace_rt::Semaphore;
 use partitions::HostedSharePartition;
 use std::cell::RefCell;
 use std::collections::BTreeMap;

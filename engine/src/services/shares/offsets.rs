@@ -4,12 +4,12 @@
 
 use super::Shares;
 use super::rpc::{GetLatestOffset, ResetSharePartition, ShareRpcError};
-use crate::coord::share::records::ShareKey;
-use crate::coord::share::{NamedTopicPartitions, SHARE_TOPIC, ShareAck, ShareError, ShareOffset};
-use crate::coord::{GroupCoordinator, GroupCtx, GroupError};
-use crate::rt;
 use crate::shard::Shard;
-use crate::types::{LeaderEpoch, Offset, PartitionId, TopicId};
+use millrace_coord::share::records::ShareKey;
+use millrace_coord::share::{NamedTopicPartitions, SHARE_TOPIC, ShareAck, ShareError, ShareOffset};
+use millrace_coord::{GroupCoordinator, GroupCtx, GroupError};
+use millrace_rt as rt;
+use millrace_types::{LeaderEpoch, Offset, PartitionId, TopicId};
 use std::rc::Rc;
 
 /// What a change of a group may write in addition to its partitions; bytes.

@@ -4,21 +4,21 @@
 //! reloads it from the stored state.
 
 use super::{Shares, position};
-use crate::coord::share::records::ShareKey;
-use crate::coord::share::states::{ShareStateUpdate, StoredShareState};
-use crate::coord::share::{
-    DiscardedRecords, ShareAck, ShareError, SharePartition, SharePartitionConfig,
-};
-use crate::error::PartitionError;
-use crate::meta::config::AutoOffsetReset;
-use crate::meta::mirrors::PartitionOrigin;
 use crate::replica::Replica;
 use crate::replica::waiters::Waiter;
-use crate::requests::OffsetSpec;
-use crate::rt::{self, Class, Mono, Notify, Semaphore};
 use crate::services::coordinators::now_ms;
-use crate::types::limits::SHARE_PARTITIONS_LOADED_MAX;
-use crate::types::{LeaderEpoch, Offset, PartitionId};
+use millrace_base::error::PartitionError;
+use millrace_coord::share::records::ShareKey;
+use millrace_coord::share::states::{ShareStateUpdate, StoredShareState};
+use millrace_coord::share::{
+    DiscardedRecords, ShareAck, ShareError, SharePartition, SharePartitionConfig,
+};
+use millrace_meta::config::AutoOffsetReset;
+use millrace_meta::mirrors::PartitionOrigin;
+use millrace_rt::{self as rt, Class, Mono, Notify, Semaphore};
+use millrace_storage::requests::OffsetSpec;
+use millrace_types::limits::SHARE_PARTITIONS_LOADED_MAX;
+use millrace_types::{LeaderEpoch, Offset, PartitionId};
 use std::cell::{Cell, RefCell};
 use std::rc::{Rc, Weak};
 use std::time::Duration;

@@ -5,13 +5,13 @@
 
 use super::Shares;
 use super::rpc::ShareRpcError;
-use crate::coord::share::ShareError;
-use crate::coord::share::states::StoredShareState;
-use crate::meta::FeatureLevel;
 use crate::replica::Replica;
 use crate::services::remote::Rpc;
 use crate::shard::Shard;
-use crate::types::{LeaderEpoch, Offset, PartitionId};
+use millrace_coord::share::ShareError;
+use millrace_coord::share::states::StoredShareState;
+use millrace_meta::FeatureLevel;
+use millrace_types::{LeaderEpoch, Offset, PartitionId};
 use serde::{Deserialize, Serialize};
 use std::rc::Rc;
 

@@ -4,14 +4,14 @@
 
 use super::Shares;
 use super::states::{BATCH_BYTES, STATE_BYTES};
-use crate::coord::share::ShareError;
-use crate::coord::share::records::ShareKey;
-use crate::coord::share::states::{ShareStart, ShareStateUpdate, StoredShareState};
-use crate::error::PartitionError;
-use crate::requests::OffsetSpec;
 use crate::services::remote::{Rpc, RpcError};
 use crate::shard::Shard;
-use crate::types::{LeaderEpoch, Offset, PartitionId};
+use millrace_base::error::PartitionError;
+use millrace_coord::share::ShareError;
+use millrace_coord::share::records::ShareKey;
+use millrace_coord::share::states::{ShareStart, ShareStateUpdate, StoredShareState};
+use millrace_storage::requests::OffsetSpec;
+use millrace_types::{LeaderEpoch, Offset, PartitionId};
 use serde::{Deserialize, Serialize};
 use std::rc::Rc;
 

@@ -4,11 +4,11 @@
 //! its requests arrive on.
 
 use super::{Shares, SharesState};
-use crate::coord;
-use crate::coord::share::{ShareError, ShareMember, ShareStep};
 use crate::shard::Shard;
 use crate::shard::limits::Limit;
-use crate::types::PartitionId;
+use millrace_coord as coord;
+use millrace_coord::share::{ShareError, ShareMember, ShareStep};
+use millrace_types::PartitionId;
 use std::rc::Rc;
 
 impl Shares {

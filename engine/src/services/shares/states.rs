@@ -6,19 +6,19 @@ use super::rpc::{
     DeleteShareState, InitializeShareState, ReadShareState, ShareRpcError, WriteShareState,
 };
 use super::{Shares, SharesState};
-use crate::coord::records::RecordError;
-use crate::coord::share::records::ShareKey;
-use crate::coord::share::states::{ShareStateUpdate, StoredShareState};
-use crate::coord::share::{SHARE_TOPIC, ShareCoordinator, ShareError};
-use crate::coord::{self, CoordinatorLog, GroupError};
-use crate::meta::FeatureLevel;
-use crate::records::BatchHeader;
-use crate::rt;
 use crate::services::coordinators::ReplayedRecord;
 use crate::services::coordinators::{CoordinatorHost, CoordinatorHosts, CoordinatorMachine};
 use crate::services::remote::Rpc;
 use crate::shard::Shard;
-use crate::types::{LeaderEpoch, Offset, PartitionId};
+use millrace_coord::records::RecordError;
+use millrace_coord::share::records::ShareKey;
+use millrace_coord::share::states::{ShareStateUpdate, StoredShareState};
+use millrace_coord::share::{SHARE_TOPIC, ShareCoordinator, ShareError};
+use millrace_coord::{self as coord, CoordinatorLog, GroupError};
+use millrace_meta::FeatureLevel;
+use millrace_records::BatchHeader;
+use millrace_rt as rt;
+use millrace_types::{LeaderEpoch, Offset, PartitionId};
 use std::rc::Rc;
 use std::time::Duration;
 

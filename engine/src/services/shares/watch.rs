@@ -2,14 +2,14 @@
 
 use super::Shares;
 use super::partitions::HostedSharePartition;
-use crate::coord::share::ShareFetchParams;
-use crate::coord::share::records::ShareKey;
 use crate::replica::waiters::Waiter;
-use crate::rt::{self, Mono, Notify};
 use crate::shard::overhead::{Charge, OverheadKind};
 use crate::shard::watch_signal::WatchSignal;
 use crate::shard::{FixedMap, Shard};
-use crate::types::PartitionId;
+use millrace_coord::share::ShareFetchParams;
+use millrace_coord::share::records::ShareKey;
+use millrace_rt::{self as rt, Mono, Notify};
+use millrace_types::PartitionId;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};

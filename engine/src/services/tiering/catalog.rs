@@ -4,11 +4,11 @@
 use super::ownership::{self, Ownership, RENEWAL_INTERVAL};
 use super::saved_metadata::{self, SavedMetadata};
 use super::{Tiering, generations, schemas};
-use crate::meta::Command;
-use crate::meta::tiers::TierChange;
-use crate::rt::{self, Mono};
-use crate::tier::catalog::{CatalogEdit, Root};
-use crate::tier::{TierError, codec};
+use millrace_meta::Command;
+use millrace_meta::tiers::TierChange;
+use millrace_rt::{self as rt, Mono};
+use millrace_tier::catalog::{CatalogEdit, Root};
+use millrace_tier::{TierError, codec};
 use std::time::Duration;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);

@@ -1,7 +1,7 @@
 //! Finishes uploads at the beginning of a controlled shutdown.
 
 use super::{Tiering, upload};
-use crate::rt;
+use millrace_rt as rt;
 use std::time::Duration;
 
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);

@@ -2,10 +2,10 @@
 
 use super::leader::TierLeader;
 use super::{Tiering, retention, uploaded};
-use crate::data_dirs::DataDirIndex;
-use crate::node_id::NodeId;
-use crate::rt;
-use crate::types::Offset;
+use millrace_base::node_id::NodeId;
+use millrace_rt as rt;
+use millrace_storage::data_dirs::DataDirIndex;
+use millrace_types::Offset;
 use std::cmp::Reverse;
 
 /// What a node evicts with each check for the followers whose disks are full. A leader does not know how much they lack.

@@ -6,13 +6,13 @@
 
 use super::progress::{self, Progress};
 use super::{Tiering, offsets};
-use crate::coord::GROUP_TOPIC;
-use crate::meta::config::tiering::TierSettings;
-use crate::meta::{FeatureLevel, Image, Topic};
-use crate::rt;
-use crate::tier::catalog::CatalogEdit;
-use crate::tier::{TierError, codec};
-use crate::types::{Offset, PartitionId};
+use millrace_coord::GROUP_TOPIC;
+use millrace_meta::config::tiering::TierSettings;
+use millrace_meta::{FeatureLevel, Image, Topic};
+use millrace_rt as rt;
+use millrace_tier::catalog::CatalogEdit;
+use millrace_tier::{TierError, codec};
+use millrace_types::{Offset, PartitionId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;

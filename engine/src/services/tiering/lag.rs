@@ -1,6 +1,6 @@
 //! Tracks how long the records of a partition have waited for their upload.
 
-use crate::types::Offset;
+use millrace_types::Offset;
 use std::collections::VecDeque;
 
 const MARKS_MAX: usize = 16;

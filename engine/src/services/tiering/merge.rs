@@ -3,11 +3,11 @@
 use super::Tiering;
 use super::leader::TierLeader;
 use super::upload::RETAINED_EXTENTS_MIN;
-use crate::meta::FeatureLevel;
-use crate::meta::config::tiering::RetentionLimits;
-use crate::tier::manifest::Writer;
-use crate::tier::{Confirmed, Merge, Suspect, TierError};
-use crate::types::Offset;
+use millrace_meta::FeatureLevel;
+use millrace_meta::config::tiering::RetentionLimits;
+use millrace_tier::manifest::Writer;
+use millrace_tier::{Confirmed, Merge, Suspect, TierError};
+use millrace_types::Offset;
 use std::cell::Cell;
 
 /// A merge holds one of the shard's permits for uploads, and quiet partitions become due together.

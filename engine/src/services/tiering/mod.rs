@@ -28,21 +28,21 @@ mod upload;
 mod uploaded;
 mod verify;
 
-use crate::meta::config::tiering::explicit_delete_delay;
-use crate::meta::delta::ImageDelta;
-use crate::meta::tiers::TopicTier;
-use crate::meta::{Command, Image, Topic};
-use crate::rt::{self, Class, Notify, Semaphore};
 use crate::shard::Shard;
 use crate::shard::overhead::OverheadKind;
-use crate::tier::bucket::Bucket;
-use crate::tier::status::{
-    RestoreOptions, RestoreProgress, RestoreReport, TierStatus, VerifyReport,
-};
-use crate::tier::{Depth, TierError};
-use crate::types::{Offset, PartitionId};
 use futures_lite::future::{BoxedLocal, or};
 use leader::TierLeader;
+use millrace_meta::config::tiering::explicit_delete_delay;
+use millrace_meta::delta::ImageDelta;
+use millrace_meta::tiers::TopicTier;
+use millrace_meta::{Command, Image, Topic};
+use millrace_rt::{self as rt, Class, Notify, Semaphore};
+use millrace_tier::bucket::Bucket;
+use millrace_tier::status::{
+    RestoreOptions, RestoreProgress, RestoreReport, TierStatus, VerifyReport,
+};
+use millrace_tier::{Depth, TierError};
+use millrace_types::{Offset, PartitionId};
 use pacer::UploadPacer;
 use status::Problem;
 use std::cell::{Cell, RefCell};

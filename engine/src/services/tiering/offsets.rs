@@ -2,17 +2,17 @@
 
 use super::saved_metadata::ensure_internal_topic;
 use super::{Tiering, share_offsets};
-use crate::coord::share::SHARE_TOPIC;
-use crate::coord::{
+use crate::services::remote::{Blob, Rpc};
+use crate::shard::Shard;
+use millrace_coord::share::SHARE_TOPIC;
+use millrace_coord::{
     CommitOffsets, FetchOffsets, GROUP_TOPIC, GroupCoordinator, GroupCtx, GroupError,
     GroupMemberIdentity, OffsetToCommit,
 };
-use crate::rt;
-use crate::services::remote::{Blob, Rpc};
-use crate::shard::Shard;
-use crate::tier::catalog::CatalogEdit;
-use crate::tier::{TierError, codec};
-use crate::types::{LeaderEpoch, Offset, PartitionId};
+use millrace_rt as rt;
+use millrace_tier::catalog::CatalogEdit;
+use millrace_tier::{TierError, codec};
+use millrace_types::{LeaderEpoch, Offset, PartitionId};
 use serde::{Deserialize, Serialize};
 use std::error::Error;
 use std::rc::Rc;

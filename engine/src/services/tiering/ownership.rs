@@ -5,11 +5,11 @@
 //! the next token.
 
 use super::{TICK, Tiering};
-use crate::meta::FeatureLevel;
-use crate::rt::{self, Class, Mono};
-use crate::tier::bucket::Stored;
-use crate::tier::catalog::{ROOT_KEY, Root};
-use crate::tier::{RemoteLog, TierError};
+use millrace_meta::FeatureLevel;
+use millrace_rt::{self as rt, Class, Mono};
+use millrace_tier::bucket::Stored;
+use millrace_tier::catalog::{ROOT_KEY, Root};
+use millrace_tier::{RemoteLog, TierError};
 use std::time::Duration;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(30);

@@ -3,7 +3,7 @@
 //! A low scheduling class is not enough. A cached segment would be copied in one burst, and meanwhile each I/O of a produce request
 //! would wait for the end of a time slice.
 
-use crate::rt::{self, Semaphore};
+use millrace_rt::{self as rt, Semaphore};
 use std::time::Duration;
 
 /// A step is followed by a pause of this many times its duration.

@@ -1,12 +1,12 @@
 //! Asks the leaders of all tiered partitions where their logs and their uploads end.
 
 use super::Tiering;
-use crate::node_id::NodeId;
 use crate::replica::Role;
-use crate::rt;
 use crate::services::remote::Rpc;
 use crate::shard::Shard;
-use crate::types::{LeaderEpoch, Offset, PartitionId};
+use millrace_base::node_id::NodeId;
+use millrace_rt as rt;
+use millrace_types::{LeaderEpoch, Offset, PartitionId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::rc::Rc;

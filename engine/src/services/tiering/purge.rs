@@ -2,9 +2,9 @@
 
 use super::Tiering;
 use super::catalog::is_in_charge;
-use crate::meta::Command;
-use crate::meta::tiers::TierChange;
-use crate::tier::{RemoteLog, TierError};
+use millrace_meta::Command;
+use millrace_meta::tiers::TierChange;
+use millrace_tier::{RemoteLog, TierError};
 use std::time::Duration;
 
 const BACKOFF_MAX: Duration = Duration::from_secs(60);

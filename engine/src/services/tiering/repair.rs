@@ -3,12 +3,12 @@
 use super::leader::TierLeader;
 use super::reconcile::{self, Relation};
 use super::{Tiering, ownership, uploaded};
-use crate::meta::FeatureLevel;
 use crate::services::remote::Rpc;
 use crate::shard::Shard;
-use crate::tier::manifest::{Manifest, Writer};
-use crate::tier::{Confirmed, Depth, Hole, Rebuild, Survey, Suspect, TierError};
-use crate::types::{Offset, PartitionId};
+use millrace_meta::FeatureLevel;
+use millrace_tier::manifest::{Manifest, Writer};
+use millrace_tier::{Confirmed, Depth, Hole, Rebuild, Survey, Suspect, TierError};
+use millrace_types::{Offset, PartitionId};
 use serde::{Deserialize, Serialize};
 use std::rc::Rc;
 

@@ -2,13 +2,13 @@
 
 use super::leader::TierLeader;
 use super::{Tiering, uploaded};
-use crate::log::removal::RemovalReason;
-use crate::meta::config::tiering::RetentionLimits;
-use crate::meta::tiers::{PartitionTier, UploadedEnd};
-use crate::rt;
-use crate::tier::manifest::Entry;
-use crate::tier::{Survey, Suspect, TierError};
-use crate::types::Offset;
+use millrace_meta::config::tiering::RetentionLimits;
+use millrace_meta::tiers::{PartitionTier, UploadedEnd};
+use millrace_rt as rt;
+use millrace_storage::log::removal::RemovalReason;
+use millrace_tier::manifest::Entry;
+use millrace_tier::{Survey, Suspect, TierError};
+use millrace_types::Offset;
 
 pub(super) async fn run(tiering: Tiering) {
     while !tiering.shard.stopping.get() {

@@ -1,17 +1,17 @@
 //! The catalog's section with topics, settings, ACLs and quotas. It has no credentials. Field names are part of the stored format.
 
 use super::Tiering;
-use crate::id_text;
-use crate::meta::access::quotas::Limits;
-use crate::meta::access::{Acl, QuotaEntity};
-use crate::meta::config::{ConfigType, broker_config_def};
-use crate::meta::internal_topics::InternalTopic;
-use crate::meta::schema_ids::ReservedSchemaIds;
-use crate::meta::{Command, ConfigEdit, FeatureLevel, Image, Overrides, Topic, TopicConfig};
-use crate::rt;
-use crate::tier::{TierError, codec};
-use crate::types::TopicId;
 use bytes::Bytes;
+use millrace_base::id_text;
+use millrace_meta::access::quotas::Limits;
+use millrace_meta::access::{Acl, QuotaEntity};
+use millrace_meta::config::{ConfigType, broker_config_def};
+use millrace_meta::internal_topics::InternalTopic;
+use millrace_meta::schema_ids::ReservedSchemaIds;
+use millrace_meta::{Command, ConfigEdit, FeatureLevel, Image, Overrides, Topic, TopicConfig};
+use millrace_rt as rt;
+use millrace_tier::{TierError, codec};
+use millrace_types::TopicId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -2,14 +2,14 @@
 
 use super::Tiering;
 use super::saved_metadata::ensure_internal_topic;
-use crate::meta::internal_topics::SCHEMAS_TOPIC;
-use crate::records::key_values::{self, KeyValue};
-use crate::rt;
 use crate::services::forwarding::{ConditionalAppend, ForwardError, ReadRecords, RecordPage};
 use crate::services::remote::Blob;
-use crate::tier::TierError;
-use crate::tier::store::OBJECT_BYTES_MAX;
-use crate::types::{LeaderEpoch, Offset, PartitionId};
+use millrace_meta::internal_topics::SCHEMAS_TOPIC;
+use millrace_records::key_values::{self, KeyValue};
+use millrace_rt as rt;
+use millrace_tier::TierError;
+use millrace_tier::store::OBJECT_BYTES_MAX;
+use millrace_types::{LeaderEpoch, Offset, PartitionId};
 use std::time::Duration;
 
 pub(super) const SECTION: &str = "schemas";

@@ -1,10 +1,10 @@
 //! Saves and restores the start offsets of share groups with the committed offsets, from feature level 7 on.
 
 use super::offsets::SavedGroup;
-use crate::coord::share::{NamedTopicPartitions, ShareError};
-use crate::meta::FeatureLevel;
 use crate::shard::Shard;
-use crate::types::{Offset, PartitionId};
+use millrace_coord::share::{NamedTopicPartitions, ShareError};
+use millrace_meta::FeatureLevel;
+use millrace_types::{Offset, PartitionId};
 use std::rc::Rc;
 
 /// Returns `None` unless the group has a start offset in a tiered topic.

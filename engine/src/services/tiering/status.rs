@@ -2,14 +2,14 @@
 
 use super::Tiering;
 use super::leader::TierLeader;
-use crate::node_id::NodeId;
-use crate::rt::{self, Mono};
 use crate::services::remote::Rpc;
 use crate::shard::Shard;
-use crate::tier::TierError;
-use crate::tier::status::{TierStatus, TopicStatus};
-use crate::types::PartitionId;
+use millrace_base::node_id::NodeId;
 use millrace_plumbing::backoff::Backoff;
+use millrace_rt::{self as rt, Mono};
+use millrace_tier::TierError;
+use millrace_tier::status::{TierStatus, TopicStatus};
+use millrace_types::PartitionId;
 use serde::{Deserialize, Serialize};
 use std::cell::RefCell;
 use std::rc::Rc;

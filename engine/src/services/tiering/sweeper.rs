@@ -5,11 +5,11 @@
 use super::Tiering;
 use super::leader::TierLeader;
 use super::status::Problem;
-use crate::meta::tiers::{RecordedDeletion, TierChange};
-use crate::meta::{Command, FeatureLevel};
-use crate::rt::{self, Mono};
-use crate::tier::manifest::{Manifest, Writer};
-use crate::tier::{Confirmed, Deletion, Sweep, TierError};
+use millrace_meta::tiers::{RecordedDeletion, TierChange};
+use millrace_meta::{Command, FeatureLevel};
+use millrace_rt::{self as rt, Mono};
+use millrace_tier::manifest::{Manifest, Writer};
+use millrace_tier::{Confirmed, Deletion, Sweep, TierError};
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
 

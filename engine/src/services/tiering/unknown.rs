@@ -3,11 +3,11 @@
 
 use super::Tiering;
 use super::catalog::is_in_charge;
-use crate::meta::Image;
-use crate::rt;
-use crate::tier::status::PROBLEMS_MAX;
-use crate::tier::store::KEYS_PER_REQUEST_MAX;
-use crate::tier::{RemoteLog, TierError};
+use millrace_meta::Image;
+use millrace_rt as rt;
+use millrace_tier::status::PROBLEMS_MAX;
+use millrace_tier::store::KEYS_PER_REQUEST_MAX;
+use millrace_tier::{RemoteLog, TierError};
 use std::collections::BTreeSet;
 use std::time::Duration;
 

@@ -2,17 +2,17 @@
 
 use super::Tiering;
 use super::leader::TierLeader;
-use crate::log::age::largest_timestamp;
-use crate::log::read::ReadRequest;
-use crate::records::BatchHeader;
-use crate::rt;
 use crate::services::partitions::{THROTTLED_READ_BYTES, uptime_ms};
-use crate::tier::extent::AbortedTxn;
-use crate::tier::manifest::Writer;
-use crate::tier::upload::Upload;
-use crate::tier::{Confirmed, TierError};
-use crate::types::Offset;
-use crate::types::limits::TXN_ABORTED_PER_PARTITION_MAX;
+use millrace_records::BatchHeader;
+use millrace_rt as rt;
+use millrace_storage::log::age::largest_timestamp;
+use millrace_storage::log::read::ReadRequest;
+use millrace_tier::extent::AbortedTxn;
+use millrace_tier::manifest::Writer;
+use millrace_tier::upload::Upload;
+use millrace_tier::{Confirmed, TierError};
+use millrace_types::Offset;
+use millrace_types::limits::TXN_ABORTED_PER_PARTITION_MAX;
 
 /// Retention deletes entire extents, so its limits should span several.
 pub(super) const RETAINED_EXTENTS_MIN: u64 = 8;

@@ -3,10 +3,10 @@
 use super::Tiering;
 use super::leader::TierLeader;
 use super::reconcile::{self, Relation};
-use crate::meta::tiers::{TierChange, UploadedEnd};
-use crate::meta::{Command, FeatureLevel};
-use crate::tier::TierError;
-use crate::types::Offset;
+use millrace_meta::tiers::{TierChange, UploadedEnd};
+use millrace_meta::{Command, FeatureLevel};
+use millrace_tier::TierError;
+use millrace_types::Offset;
 
 pub(super) fn recorded(tiering: &Tiering, leader: &TierLeader) -> Option<UploadedEnd> {
     let (image, id) = (tiering.shard.borrow_image(), leader.replica.id);

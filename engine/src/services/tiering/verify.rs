@@ -7,12 +7,12 @@ use super::repair::RequestRebuild;
 use super::restore::with_retries;
 use super::saved_metadata::{self, SavedMetadata};
 use super::{Tiering, progress};
-use crate::meta::FeatureLevel;
-use crate::rt;
-use crate::tier::catalog::{ROOT_KEY, Root};
-use crate::tier::status::VerifyReport;
-use crate::tier::{Confirmed, Depth, RemoteLog, Survey, Suspect, TierError};
-use crate::types::{Offset, PartitionId};
+use millrace_meta::FeatureLevel;
+use millrace_rt as rt;
+use millrace_tier::catalog::{ROOT_KEY, Root};
+use millrace_tier::status::VerifyReport;
+use millrace_tier::{Confirmed, Depth, RemoteLog, Survey, Suspect, TierError};
+use millrace_types::{Offset, PartitionId};
 use serde::de::IgnoredAny;
 use std::collections::{BTreeMap, BTreeSet};
 

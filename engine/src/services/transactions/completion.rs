@@ -4,13 +4,13 @@
 
 use super::rpc::WriteMarker;
 use super::{Transactions, TxnHost};
-use crate::coord::txn::{PreparedTxn, TxnError};
-use crate::injected_bug::InjectedBug;
-use crate::requests::TxnMarker;
-use crate::rt;
-use crate::types::PartitionId;
-use crate::types::limits::TXN_MARKERS_IN_FLIGHT_MAX;
+use millrace_base::injected_bug::InjectedBug;
+use millrace_coord::txn::{PreparedTxn, TxnError};
 use millrace_plumbing::backoff::Backoff;
+use millrace_rt as rt;
+use millrace_storage::requests::TxnMarker;
+use millrace_types::PartitionId;
+use millrace_types::limits::TXN_MARKERS_IN_FLIGHT_MAX;
 use std::rc::Rc;
 use std::time::Duration;
 

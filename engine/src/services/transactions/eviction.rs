@@ -3,10 +3,10 @@
 //! Applications such as Flink take a new ID for every transaction, and would otherwise lock out all others until their IDs expire.
 
 use super::Transactions;
-use crate::coord::txn::TxnCoordinator;
-use crate::rt;
 use crate::services::coordinators::CoordinatorMachine;
 use crate::shard::limits::Limit;
+use millrace_coord::txn::TxnCoordinator;
+use millrace_rt as rt;
 use std::time::Duration;
 
 const IDS_PER_STEP_MAX: usize = 64;

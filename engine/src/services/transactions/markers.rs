@@ -3,13 +3,12 @@
 //! The group coordinator of a `__consumer_offsets` partition sees a marker in the same step that appends it.
 
 use super::Transactions;
-use crate::error::PartitionError;
-use crate::log::transactions::TxnMembership;
 use crate::replica::PendingAck;
-use crate::requests::{Acks, TxnMarker};
 use crate::services::partitions::clock_now;
-use crate::types::Producer;
-use crate::types::{Offset, PartitionId};
+use millrace_base::error::PartitionError;
+use millrace_storage::log::transactions::TxnMembership;
+use millrace_storage::requests::{Acks, TxnMarker};
+use millrace_types::{Offset, PartitionId, Producer};
 
 /// Size of a marker in the log; bytes.
 const MARKER_BYTES: usize = 128;

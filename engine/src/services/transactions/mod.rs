@@ -1,6 +1,6 @@
 //! The transaction service: runs a shard's transaction coordinators, and writes markers to the partitions that it leads.
 //!
-//! The state machine is in [`crate::coord::txn`]. No marker is written until every record that the decision depends on is
+//! The state machine is in [`millrace_coord::txn`]. No marker is written until every record that the decision depends on is
 //! committed.
 
 mod completion;
@@ -9,16 +9,16 @@ mod markers;
 mod requests;
 mod rpc;
 
-use crate::coord::records::RecordError;
-use crate::coord::txn::{TXN_TOPIC, TxnConfig, TxnCoordinator, TxnCtx, TxnError};
-use crate::coord::{self, GroupError};
-use crate::records::BatchHeader;
-use crate::rt::{self, Class, Notified, Notify};
 use crate::services::coordinators::{CoordinatorHost, CoordinatorHosts, CoordinatorMachine};
 use crate::services::coordinators::{ReplayedRecord, now_ms};
 use crate::shard::Shard;
-use crate::types::PartitionId;
 use hashbrown::HashMap;
+use millrace_coord::records::RecordError;
+use millrace_coord::txn::{TXN_TOPIC, TxnConfig, TxnCoordinator, TxnCtx, TxnError};
+use millrace_coord::{self as coord, GroupError};
+use millrace_records::BatchHeader;
+use millrace_rt::{self as rt, Class, Notified, Notify};
+use millrace_types::PartitionId;
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;

@@ -4,16 +4,16 @@
 
 use super::rpc::AddOrVerifyPartitions;
 use super::{Transactions, TxnHost};
-use crate::coord::txn::{
+use crate::shard::Shard;
+use millrace_base::error::PartitionError;
+use millrace_coord::txn::{
     AddPartitions, DescribedTxn, EndTxn, InitProducer, ListedTxn, Membership, Producer,
     TopicPartitions, TxnCoordinator, TxnCtx, TxnError, TxnProducer, TxnStepResult,
 };
-use crate::coord::{CommitInTxn, GroupCoordinator, GroupCtx, GroupError, OffsetToCommit};
-use crate::error::PartitionError;
-use crate::log::transactions::TxnMembership;
-use crate::rt;
-use crate::shard::Shard;
-use crate::types::PartitionId;
+use millrace_coord::{CommitInTxn, GroupCoordinator, GroupCtx, GroupError, OffsetToCommit};
+use millrace_rt as rt;
+use millrace_storage::log::transactions::TxnMembership;
+use millrace_types::PartitionId;
 use std::collections::BTreeSet;
 use std::future::Future;
 use std::rc::Rc;

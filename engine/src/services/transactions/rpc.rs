@@ -2,12 +2,12 @@
 
 use super::Transactions;
 use super::requests::CONCURRENT_WAIT;
-use crate::coord::txn::{AddPartitions, Membership, TopicPartitions, TxnError, TxnProducer};
-use crate::error::PartitionError;
-use crate::requests::TxnMarker;
 use crate::services::remote::Rpc;
 use crate::shard::Shard;
-use crate::types::PartitionId;
+use millrace_base::error::PartitionError;
+use millrace_coord::txn::{AddPartitions, Membership, TopicPartitions, TxnError, TxnProducer};
+use millrace_storage::requests::TxnMarker;
+use millrace_types::PartitionId;
 use serde::{Deserialize, Serialize};
 use std::rc::Rc;
 

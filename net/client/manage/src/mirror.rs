@@ -3,8 +3,8 @@
 use crate::operations;
 use crate::requests::MirrorRequest;
 use millrace_client::{ClientError, Cluster};
-use millrace_engine::mirror::MirrorSpec;
 use millrace_engine::mirror::status::{CreationReport, MirroringStatus, PromotionReport};
+use millrace_meta::mirrors::MirrorSpec;
 use serde::de::DeserializeOwned;
 
 type Outcome<T> = Result<Result<T, String>, ClientError>;

@@ -3,8 +3,8 @@
 use millrace_client::cluster::Cluster;
 use millrace_client::error::ClientError;
 use millrace_client::{BROKER_TIMEOUT_MS, feature_level};
-use millrace_engine::api::meta::FeatureLevel;
 use millrace_engine::api::{ClusterRequest, ClusterResponse, DataLoss, DataLossRequest};
+use millrace_meta::FeatureLevel;
 use millrace_wire::alter_partition_reassignments::{
     AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
 };

@@ -1,8 +1,8 @@
 //! The JSON requests that this crate sends with ManageCluster, other than those of the engine.
 
 use crate::caught_up::Position;
-use millrace_engine::mirror::MirrorSpec;
-use millrace_engine::tier::status::RestoreOptions;
+use millrace_meta::mirrors::MirrorSpec;
+use millrace_tier::status::RestoreOptions;
 use serde::{Deserialize, Serialize};
 
 /// Keeps a [`CaughtUpRequest`] within the length of a protocol string.

@@ -3,7 +3,7 @@
 use crate::operations;
 use crate::requests::TierRequest;
 use millrace_client::{ClientError, Cluster};
-use millrace_engine::tier::status::{RestoreOptions, RestoreReport, TierStatus, VerifyReport};
+use millrace_tier::status::{RestoreOptions, RestoreReport, TierStatus, VerifyReport};
 use millrace_wire::ErrorCode;
 use serde::de::DeserializeOwned;
 

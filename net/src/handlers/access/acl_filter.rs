@@ -2,9 +2,9 @@
 
 use crate::acl_codes::{self, ANY, MATCH};
 use crate::handlers::common::rejection::Rejection;
-use crate::wire::describe_acls::DescribeAclsRequest;
-use crate::wire::{ErrorCode, Str};
-use millrace_engine::api::meta::access::{Acl, Operation, Pattern, Resource, acls};
+use millrace_meta::access::{Acl, Operation, Pattern, Resource, acls};
+use millrace_wire::describe_acls::DescribeAclsRequest;
+use millrace_wire::{ErrorCode, Str};
 
 /// How a filter's resource name is matched.
 #[derive(Debug, Clone, Copy, PartialEq)]

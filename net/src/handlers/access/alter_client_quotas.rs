@@ -6,12 +6,12 @@ use crate::handlers::common::items::{for_each, occurrences};
 use crate::handlers::common::rejection::Rejection;
 use crate::handlers::common::response::impl_has_error;
 use crate::service::Service;
-use crate::wire::alter_client_quotas::{
+use millrace_meta::Command;
+use millrace_meta::access::quotas::{Limit, Limits};
+use millrace_meta::access::{Quota, QuotaEntity};
+use millrace_wire::alter_client_quotas::{
     AlterClientQuotasRequest, AlterClientQuotasResponse, AlterEntryData, AlteredEntryData, OpData,
 };
-use millrace_engine::api::meta::Command;
-use millrace_engine::api::meta::access::quotas::{Limit, Limits};
-use millrace_engine::api::meta::access::{Quota, QuotaEntity};
 use std::collections::{BTreeSet, HashSet};
 
 impl_has_error!(AlterClientQuotasResponse: entries.error_code);
@@ -98,7 +98,7 @@ fn limit(quota: Quota, value: f64) -> Result<Limit, Rejection> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::{Double, Str};
+    use millrace_wire::{Double, Str};
 
     fn op(key: &'static str, value: f64, remove: bool) -> OpData {
         OpData {

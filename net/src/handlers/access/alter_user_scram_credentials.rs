@@ -4,16 +4,16 @@ use super::scram_codes::hash;
 use crate::handlers::common::change::catch_up;
 use crate::handlers::common::rejection::Rejection;
 use crate::handlers::common::response::impl_has_error;
-use crate::scram::{ITERATIONS_MAX, ITERATIONS_MIN, keys_of};
 use crate::service::Service;
-use crate::wire::alter_user_scram_credentials::{
+use millrace_meta::Image;
+use millrace_meta::access::ScramHash;
+use millrace_meta::access::users::Keys;
+use millrace_security::scram::{ITERATIONS_MAX, ITERATIONS_MIN, keys_of};
+use millrace_wire::alter_user_scram_credentials::{
     AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse,
     AlterUserScramCredentialsResult, ScramCredentialDeletion, ScramCredentialUpsertion,
 };
-use crate::wire::{ErrorCode, Str};
-use millrace_engine::api::meta::Image;
-use millrace_engine::api::meta::access::ScramHash;
-use millrace_engine::api::meta::access::users::Keys;
+use millrace_wire::{ErrorCode, Str};
 use std::collections::BTreeMap;
 
 impl_has_error!(AlterUserScramCredentialsResponse: results.error_code);

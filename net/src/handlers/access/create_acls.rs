@@ -5,13 +5,13 @@ use crate::handlers::common::change::change_metadata;
 use crate::handlers::common::rejection::Rejection;
 use crate::handlers::common::response::impl_has_error;
 use crate::service::Service;
-use crate::wire::ErrorCode;
-use crate::wire::create_acls::{
+use millrace_meta::access::acls::CLUSTER_NAME;
+use millrace_meta::access::{Acl, Resource};
+use millrace_meta::{Command, limits};
+use millrace_wire::ErrorCode;
+use millrace_wire::create_acls::{
     AclCreation, AclCreationResult, CreateAclsRequest, CreateAclsResponse,
 };
-use millrace_engine::api::meta::access::acls::CLUSTER_NAME;
-use millrace_engine::api::meta::access::{Acl, Resource};
-use millrace_engine::api::meta::{Command, limits};
 
 /// Kafka's text for ACL changes without an authorizer.
 pub(super) const NO_AUTHORIZER: &str = "No Authorizer is configured.";

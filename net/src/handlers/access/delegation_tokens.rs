@@ -6,20 +6,20 @@
 use crate::client_context::ClientContext;
 use crate::handlers::common::response::impl_has_error;
 use crate::service::Service;
-use crate::wire::create_delegation_token::{
+use millrace_meta::access::{ANONYMOUS, Operation, Resource};
+use millrace_wire::create_delegation_token::{
     CreateDelegationTokenRequest, CreateDelegationTokenResponse,
 };
-use crate::wire::describe_delegation_token::{
+use millrace_wire::describe_delegation_token::{
     DescribeDelegationTokenRequest, DescribeDelegationTokenResponse,
 };
-use crate::wire::expire_delegation_token::{
+use millrace_wire::expire_delegation_token::{
     ExpireDelegationTokenRequest, ExpireDelegationTokenResponse,
 };
-use crate::wire::renew_delegation_token::{
+use millrace_wire::renew_delegation_token::{
     RenewDelegationTokenRequest, RenewDelegationTokenResponse,
 };
-use crate::wire::{ErrorCode, Str};
-use millrace_engine::api::meta::access::{ANONYMOUS, Operation, Resource};
+use millrace_wire::{ErrorCode, Str};
 
 /// The type of every authenticated principal.
 const USER: &str = "User";

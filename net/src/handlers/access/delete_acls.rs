@@ -7,14 +7,14 @@ use crate::handlers::common::change::{catch_up, change_metadata};
 use crate::handlers::common::rejection::Rejection;
 use crate::handlers::common::response::impl_has_error;
 use crate::service::Service;
-use crate::wire::delete_acls::{
+use millrace_meta::access::Acl;
+use millrace_meta::{Command, Image};
+use millrace_rt as rt;
+use millrace_wire::delete_acls::{
     DeleteAclsFilter, DeleteAclsFilterResult, DeleteAclsMatchingAcl, DeleteAclsRequest,
     DeleteAclsResponse,
 };
-use crate::wire::{ErrorCode, Str};
-use millrace_engine::api::meta::access::Acl;
-use millrace_engine::api::meta::{Command, Image};
-use millrace_engine::rt;
+use millrace_wire::{ErrorCode, Str};
 use std::collections::BTreeSet;
 
 /// The most ACLs that one request may delete. The same one may be in the results of several filters.

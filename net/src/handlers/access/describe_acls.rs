@@ -4,11 +4,11 @@ use super::acl_filter::AclFilter;
 use crate::acl_codes::{operation_code, pattern_code, permission_code, resource_code};
 use crate::handlers::common::response::impl_has_error;
 use crate::service::Service;
-use crate::wire::describe_acls::{
+use millrace_meta::access::Acl;
+use millrace_wire::describe_acls::{
     AclDescription, DescribeAclsRequest, DescribeAclsResource, DescribeAclsResponse,
 };
-use crate::wire::{ErrorCode, Str};
-use millrace_engine::api::meta::access::Acl;
+use millrace_wire::{ErrorCode, Str};
 
 impl_has_error!(DescribeAclsResponse: error_code);
 

@@ -4,13 +4,13 @@ use super::quota_entity::{self, ADDRESS, CLIENT_ID, USER, invalid};
 use crate::handlers::common::rejection::Rejection;
 use crate::handlers::common::response::impl_has_error;
 use crate::service::Service;
-use crate::wire::describe_client_quotas::{
+use millrace_meta::access::quotas::{Limit, Limits, Name};
+use millrace_meta::access::{Quota, QuotaEntity};
+use millrace_wire::describe_client_quotas::{
     ComponentData, DescribeClientQuotasRequest, DescribeClientQuotasResponse, EntryData, ValueData,
     match_type,
 };
-use crate::wire::{Double, ErrorCode, Str};
-use millrace_engine::api::meta::access::quotas::{Limit, Limits, Name};
-use millrace_engine::api::meta::access::{Quota, QuotaEntity};
+use millrace_wire::{Double, ErrorCode, Str};
 use std::collections::BTreeMap;
 
 /// The entity names of one type that a filter matches.

@@ -4,12 +4,12 @@ use super::scram_codes::mechanism;
 use crate::handlers::common::items::{deduplicate, occurrences};
 use crate::handlers::common::response::impl_has_error;
 use crate::service::Service;
-use crate::wire::describe_user_scram_credentials::{
+use millrace_meta::access::User;
+use millrace_wire::describe_user_scram_credentials::{
     CredentialInfo, DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse,
     DescribeUserScramCredentialsResult, UserName,
 };
-use crate::wire::{ErrorCode, Str};
-use millrace_engine::api::meta::access::User;
+use millrace_wire::{ErrorCode, Str};
 
 /// Users of one request at the most: the response is several times as long.
 const USERS_MAX: usize = 10_000;

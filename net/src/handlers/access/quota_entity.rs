@@ -1,11 +1,11 @@
 //! Converts client quota entities from and to their wire form.
 
 use crate::handlers::common::rejection::Rejection;
-use crate::wire::describe_client_quotas::EntityData;
-use crate::wire::{ErrorCode, Str};
-use millrace_engine::api::meta::access::QuotaEntity;
-use millrace_engine::api::meta::access::quotas::Name;
-use millrace_engine::api::meta::limits::QUOTA_NAME_LEN_MAX;
+use millrace_meta::access::QuotaEntity;
+use millrace_meta::access::quotas::Name;
+use millrace_meta::limits::QUOTA_NAME_LEN_MAX;
+use millrace_wire::describe_client_quotas::EntityData;
+use millrace_wire::{ErrorCode, Str};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 

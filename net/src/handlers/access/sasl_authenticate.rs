@@ -5,9 +5,9 @@ use crate::client_context::ClientContext;
 use crate::handlers::common::response::impl_has_error;
 use crate::sasl::{SaslError, SaslStep};
 use crate::service::Service;
-use crate::wire::Hidden;
-use crate::wire::sasl_authenticate::{SaslAuthenticateRequest, SaslAuthenticateResponse};
-use millrace_engine::rt;
+use millrace_rt as rt;
+use millrace_wire::Hidden;
+use millrace_wire::sasl_authenticate::{SaslAuthenticateRequest, SaslAuthenticateResponse};
 
 impl_has_error!(SaslAuthenticateResponse: error_code);
 

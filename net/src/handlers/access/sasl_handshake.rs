@@ -4,8 +4,8 @@ use crate::audit::{Field, Outcome};
 use crate::client_context::ClientContext;
 use crate::handlers::common::response::impl_has_error;
 use crate::service::Service;
-use crate::wire::sasl_handshake::{SaslHandshakeRequest, SaslHandshakeResponse};
-use crate::wire::{ErrorCode, Str};
+use millrace_wire::sasl_handshake::{SaslHandshakeRequest, SaslHandshakeResponse};
+use millrace_wire::{ErrorCode, Str};
 
 impl_has_error!(SaslHandshakeResponse: error_code);
 

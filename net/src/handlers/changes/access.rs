@@ -4,12 +4,12 @@ use super::{Audited, CLUSTER, Changes, Codes};
 use crate::acl_codes;
 use crate::client_context::ClientContext;
 use crate::handlers::access::scram_codes;
-use crate::wire::alter_client_quotas::AlterClientQuotasRequest;
-use crate::wire::alter_user_scram_credentials::AlterUserScramCredentialsRequest;
-use crate::wire::create_acls::{AclCreation, CreateAclsRequest};
-use crate::wire::delete_acls::DeleteAclsRequest;
-use crate::wire::describe_client_quotas::EntityData;
-use millrace_engine::api::meta::access::{Resource, ScramHash};
+use millrace_meta::access::{Resource, ScramHash};
+use millrace_wire::alter_client_quotas::AlterClientQuotasRequest;
+use millrace_wire::alter_user_scram_credentials::AlterUserScramCredentialsRequest;
+use millrace_wire::create_acls::{AclCreation, CreateAclsRequest};
+use millrace_wire::delete_acls::DeleteAclsRequest;
+use millrace_wire::describe_client_quotas::EntityData;
 use std::fmt::Debug;
 
 fn code_name(value: Option<impl Debug>) -> String {

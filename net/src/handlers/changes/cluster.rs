@@ -4,11 +4,11 @@ use super::{Audited, CLUSTER, Changes, Codes};
 use crate::audit::Outcome;
 use crate::client_context::ClientContext;
 use crate::handlers::cluster::manage_cluster::Management;
-use crate::wire::manage_cluster::ManageClusterRequest;
-use crate::wire::unregister_broker::UnregisterBrokerRequest;
-use crate::wire::update_features::UpdateFeaturesRequest;
 use millrace_client_manage::requests::{MirrorRequest, TierRequest};
 use millrace_engine::api::ClusterResponse;
+use millrace_wire::manage_cluster::ManageClusterRequest;
+use millrace_wire::unregister_broker::UnregisterBrokerRequest;
+use millrace_wire::update_features::UpdateFeaturesRequest;
 use serde::Serialize;
 use serde::de::IgnoredAny;
 

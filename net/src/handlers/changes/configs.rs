@@ -3,12 +3,10 @@
 use super::{Audited, Changes, Codes, outcome};
 use crate::audit::Outcome;
 use crate::client_context::ClientContext;
-use crate::wire::alter_configs::AlterConfigsRequest;
-use crate::wire::config_codes::{operation, resource};
-use crate::wire::incremental_alter_configs::IncrementalAlterConfigsRequest;
-use millrace_engine::api::meta::config::{
-    ConfigType, broker_config_def, group_config_def, topic_config_def,
-};
+use millrace_meta::config::{ConfigType, broker_config_def, group_config_def, topic_config_def};
+use millrace_wire::alter_configs::AlterConfigsRequest;
+use millrace_wire::config_codes::{operation, resource};
+use millrace_wire::incremental_alter_configs::IncrementalAlterConfigsRequest;
 
 fn kind_name(kind: i8) -> &'static str {
     match kind {
@@ -99,7 +97,7 @@ impl Audited for IncrementalAlterConfigsRequest {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::ErrorCode;
+    use millrace_wire::ErrorCode;
 
     #[test]
     fn only_public_values_are_shown() {

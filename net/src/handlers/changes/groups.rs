@@ -2,14 +2,14 @@
 
 use super::{Audited, Changes, Codes, short};
 use crate::client_context::ClientContext;
-use crate::wire::ApiKey;
-use crate::wire::alter_share_group_offsets::AlterShareGroupOffsetsRequest;
-use crate::wire::delete_groups::DeleteGroupsRequest;
-use crate::wire::delete_share_group_offsets::DeleteShareGroupOffsetsRequest;
-use crate::wire::leave_group::LeaveGroupRequest;
-use crate::wire::offset_commit::OffsetCommitRequest;
-use crate::wire::offset_delete::OffsetDeleteRequest;
-use millrace_engine::types::TopicId;
+use millrace_types::TopicId;
+use millrace_wire::ApiKey;
+use millrace_wire::alter_share_group_offsets::AlterShareGroupOffsetsRequest;
+use millrace_wire::delete_groups::DeleteGroupsRequest;
+use millrace_wire::delete_share_group_offsets::DeleteShareGroupOffsetsRequest;
+use millrace_wire::leave_group::LeaveGroupRequest;
+use millrace_wire::offset_commit::OffsetCommitRequest;
+use millrace_wire::offset_delete::OffsetDeleteRequest;
 
 const GROUP: &str = "Group";
 /// Tools look at a group before they reset it. Consumers send none of these.

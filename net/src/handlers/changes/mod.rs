@@ -11,7 +11,7 @@ mod topics;
 use crate::audit::{self, Entry, Field, Outcome};
 use crate::client_context::ClientContext;
 use crate::service::Service;
-use crate::wire::{ErrorCode, Request, error_code};
+use millrace_wire::{ErrorCode, Request, error_code};
 use std::collections::{BTreeMap, HashMap};
 use std::fmt::Display;
 use std::hash::Hash;
@@ -20,10 +20,7 @@ use std::hash::Hash;
 const LIST_BYTES_MAX: usize = 4_096;
 const NAME_BYTES_MAX: usize = 256;
 /// The name of the cluster resource in ACLs.
-const CLUSTER: (&str, &str) = (
-    "Cluster",
-    millrace_engine::api::meta::access::acls::CLUSTER_NAME,
-);
+const CLUSTER: (&str, &str) = ("Cluster", millrace_meta::access::acls::CLUSTER_NAME);
 
 /// A request that may change the cluster.
 pub(crate) trait Audited: Request + Clone {

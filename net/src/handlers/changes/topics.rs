@@ -3,16 +3,16 @@
 use super::configs::setting;
 use super::{Audited, CLUSTER, Changes, Codes, short};
 use crate::client_context::ClientContext;
-use crate::wire::ErrorCode;
-use crate::wire::alter_partition_reassignments::AlterPartitionReassignmentsRequest;
-use crate::wire::alter_replica_log_dirs::AlterReplicaLogDirsRequest;
-use crate::wire::config_codes::resource;
-use crate::wire::create_partitions::CreatePartitionsRequest;
-use crate::wire::create_topics::CreateTopicsRequest;
-use crate::wire::delete_records::DeleteRecordsRequest;
-use crate::wire::delete_topics::DeleteTopicsRequest;
-use crate::wire::elect_leaders::ElectLeadersRequest;
-use crate::wire::write_txn_markers::WriteTxnMarkersRequest;
+use millrace_wire::ErrorCode;
+use millrace_wire::alter_partition_reassignments::AlterPartitionReassignmentsRequest;
+use millrace_wire::alter_replica_log_dirs::AlterReplicaLogDirsRequest;
+use millrace_wire::config_codes::resource;
+use millrace_wire::create_partitions::CreatePartitionsRequest;
+use millrace_wire::create_topics::CreateTopicsRequest;
+use millrace_wire::delete_records::DeleteRecordsRequest;
+use millrace_wire::delete_topics::DeleteTopicsRequest;
+use millrace_wire::elect_leaders::ElectLeadersRequest;
+use millrace_wire::write_txn_markers::WriteTxnMarkersRequest;
 
 const TOPIC: &str = "Topic";
 const UNCLEAN_ELECTION: i8 = 1;

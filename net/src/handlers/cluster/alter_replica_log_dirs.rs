@@ -3,12 +3,12 @@
 use crate::errors;
 use crate::handlers::common::response::impl_has_error;
 use crate::service::Service;
-use crate::wire::alter_replica_log_dirs::{
+use millrace_rt::{self as rt, join_all};
+use millrace_wire::alter_replica_log_dirs::{
     AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult, AlterReplicaLogDirsRequest,
     AlterReplicaLogDirsResponse,
 };
-use crate::wire::{ErrorCode, Str};
-use millrace_engine::rt::{self, join_all};
+use millrace_wire::{ErrorCode, Str};
 use std::collections::BTreeMap;
 
 impl_has_error!(AlterReplicaLogDirsResponse: results.partitions.error_code);

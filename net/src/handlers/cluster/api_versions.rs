@@ -6,8 +6,8 @@ use crate::features::{self, Feature};
 use crate::handlers::common::response::impl_has_error;
 use crate::send_buffer::SendBuffer;
 use crate::service::Service;
-use crate::wire::api_versions::{ApiVersionsRequest, ApiVersionsResponse};
-use crate::wire::{ApiKey, ErrorCode, WireError, versions};
+use millrace_wire::api_versions::{ApiVersionsRequest, ApiVersionsResponse};
+use millrace_wire::{ApiKey, ErrorCode, WireError, versions};
 
 impl_has_error!(ApiVersionsResponse: error_code);
 
@@ -99,8 +99,8 @@ mod tests {
     use super::*;
     use crate::config::ListenerConfig;
     use crate::features::tests::SOME;
-    use crate::wire::{Str, frame};
     use bytes::Bytes;
+    use millrace_wire::{Str, frame};
 
     #[test]
     fn an_unknown_version_is_answered_in_version_0_with_error_35() {

@@ -2,14 +2,14 @@
 
 use crate::authorizer::Authorizer;
 use crate::handlers::common::rejection::Rejection;
-use crate::wire::ErrorCode;
 use millrace_client_manage::caught_up::{Position, TAIL_OFFSETS_MAX};
 use millrace_client_manage::requests::{CaughtUpRequest, POSITIONS_MAX};
-use millrace_engine::api::meta::access::Operation;
-use millrace_engine::api::txn::TXN_TOPIC;
+use millrace_coord::txn::TXN_TOPIC;
 use millrace_engine::api::{Broker, ForwardError, ReadRecords};
-use millrace_engine::rt;
-use millrace_engine::types::{Offset, PartitionId};
+use millrace_meta::access::Operation;
+use millrace_rt as rt;
+use millrace_types::{Offset, PartitionId};
+use millrace_wire::ErrorCode;
 use std::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_secs(5);

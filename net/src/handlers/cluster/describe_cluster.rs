@@ -9,8 +9,8 @@ use crate::handlers::common::operations;
 use crate::handlers::common::rejection::Rejection;
 use crate::handlers::common::response::impl_has_error;
 use crate::service::Service;
-use crate::wire::ErrorCode;
-use crate::wire::describe_cluster::{
+use millrace_wire::ErrorCode;
+use millrace_wire::describe_cluster::{
     DescribeClusterBroker, DescribeClusterRequest, DescribeClusterResponse,
 };
 

@@ -6,13 +6,14 @@ use crate::client_context::ClientContext;
 use crate::errors;
 use crate::handlers::common::response::impl_has_error;
 use crate::service::Service;
-use crate::wire::Str;
-use crate::wire::describe_log_dirs::{
+use millrace_meta::Image;
+use millrace_storage::requests::ReplicaUsage;
+use millrace_types::PartitionId;
+use millrace_wire::Str;
+use millrace_wire::describe_log_dirs::{
     DescribableLogDirTopic, DescribeLogDirsPartition, DescribeLogDirsRequest,
     DescribeLogDirsResponse, DescribeLogDirsResult, DescribeLogDirsTopic,
 };
-use millrace_engine::api::{Image, ReplicaUsage};
-use millrace_engine::types::PartitionId;
 use std::collections::BTreeMap;
 use std::collections::{HashMap, HashSet};
 

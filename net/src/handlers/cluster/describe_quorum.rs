@@ -5,14 +5,14 @@ use crate::errors;
 use crate::handlers::common::rejection::{METADATA_TOPIC, UNKNOWN_TOPIC};
 use crate::handlers::common::response::impl_has_error;
 use crate::service::Service;
-use crate::wire::describe_quorum::{
+use millrace_meta::{Broker, QuorumRole};
+use millrace_rt as rt;
+use millrace_storage::requests::MetaProgress;
+use millrace_wire::describe_quorum::{
     DescribeQuorumRequest, DescribeQuorumResponse, Listener, Node, PartitionData, ReplicaState,
     TopicData,
 };
-use crate::wire::{ErrorCode, Str};
-use millrace_engine::api::MetaProgress;
-use millrace_engine::api::meta::{Broker, QuorumRole};
-use millrace_engine::rt;
+use millrace_wire::{ErrorCode, Str};
 
 /// The name of the node's listener.
 const LISTENER: &str = "PLAINTEXT";

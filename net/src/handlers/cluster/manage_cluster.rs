@@ -4,11 +4,11 @@ use crate::client_context::ClientContext;
 use crate::handlers::common::rejection::Rejection;
 use crate::handlers::common::response::impl_has_error;
 use crate::service::Service;
-use crate::wire::ErrorCode;
-use crate::wire::manage_cluster::{ManageClusterRequest, ManageClusterResponse};
 use millrace_client_manage::requests::{CaughtUpRequest, MirrorRequest, TierRequest};
-use millrace_engine::api::meta::access::Operation;
 use millrace_engine::api::{ClusterRequest, DataLossRequest};
+use millrace_meta::access::Operation;
+use millrace_wire::ErrorCode;
+use millrace_wire::manage_cluster::{ManageClusterRequest, ManageClusterResponse};
 
 impl_has_error!(ManageClusterResponse: error_code);
 

@@ -5,7 +5,7 @@ use crate::client_context::ClientContext;
 use crate::handlers::common::rejection::Rejection;
 use crate::service::Service;
 use millrace_client_manage::requests::MirrorRequest;
-use millrace_engine::api::meta::access::{Operation, Resource};
+use millrace_meta::access::{Operation, Resource};
 
 pub(super) async fn serve(
     service: &Service,

@@ -5,9 +5,9 @@ use crate::handlers::common::rejection::Rejection;
 use crate::service::Service;
 use millrace_client_manage::requests::TierRequest;
 use millrace_engine::api::Broker;
-use millrace_engine::api::meta::access::Operation;
-use millrace_engine::tier::Depth;
-use millrace_engine::tier::status::TierStatus;
+use millrace_meta::access::Operation;
+use millrace_tier::Depth;
+use millrace_tier::status::TierStatus;
 
 pub(super) const REDACTED: &str = "reading this text needs Describe on all topics";
 

@@ -5,11 +5,11 @@ use crate::handlers::common::change::wait_for_image;
 use crate::handlers::common::rejection::Rejection;
 use crate::handlers::common::response::impl_has_error;
 use crate::service::Service;
-use crate::wire::ErrorCode;
-use crate::wire::unregister_broker::{UnregisterBrokerRequest, UnregisterBrokerResponse};
 use millrace_engine::api::ClusterRequest;
-use millrace_engine::api::meta::operations::Departure;
-use millrace_engine::api::meta::stop_check::Names;
+use millrace_meta::operations::Departure;
+use millrace_meta::stop_check::Names;
+use millrace_wire::ErrorCode;
+use millrace_wire::unregister_broker::{UnregisterBrokerRequest, UnregisterBrokerResponse};
 use std::time::Duration;
 
 /// Enough for the node's vote to move.

@@ -8,12 +8,12 @@ use crate::handlers::common::items::occurrences;
 use crate::handlers::common::rejection::Rejection;
 use crate::handlers::common::response::{HasError, impl_has_error};
 use crate::service::Service;
-use crate::wire::ErrorCode;
-use crate::wire::update_features::{
+use millrace_base::node_id::NodeId;
+use millrace_meta::FeatureLevel;
+use millrace_wire::ErrorCode;
+use millrace_wire::update_features::{
     FeatureUpdateKey, UpdatableFeatureResult, UpdateFeaturesRequest, UpdateFeaturesResponse,
 };
-use millrace_engine::api::NodeId;
-use millrace_engine::api::meta::FeatureLevel;
 
 /// First version with types of upgrades.
 const KIND_VERSION_MIN: i16 = 1;

@@ -1,10 +1,10 @@
 //! Topic lookup with authorization. An unauthorized client cannot tell whether a topic name exists; topic IDs are not secret.
 
 use crate::authorizer::Authorizer;
-use crate::wire::ErrorCode;
-use millrace_engine::api::meta::access::Operation;
-use millrace_engine::api::meta::{Image, Topic};
-use millrace_engine::types::TopicId;
+use millrace_meta::access::Operation;
+use millrace_meta::{Image, Topic};
+use millrace_types::TopicId;
+use millrace_wire::ErrorCode;
 use std::sync::Arc;
 use uuid::Uuid;
 

@@ -4,14 +4,14 @@ use super::rejection::Rejection;
 use crate::advertised::NodeAssignment;
 use crate::client_context::ClientContext;
 use crate::service::Service;
-use crate::wire::ErrorCode;
 use millrace_engine::api::Broker;
-use millrace_engine::api::meta::internal_topics::{self, InternalTopic, OVERRIDE_CLIENT_ID};
-use millrace_engine::api::meta::{
+use millrace_meta::internal_topics::{self, InternalTopic, OVERRIDE_CLIENT_ID};
+use millrace_meta::{
     Command, FeatureLevel, Image, MetaError, Outcome, Overrides, Topic, limits, machine, names,
 };
-use millrace_engine::rt;
-use millrace_engine::types::{PartitionId, TopicId};
+use millrace_rt as rt;
+use millrace_types::{PartitionId, TopicId};
+use millrace_wire::ErrorCode;
 use std::sync::Arc;
 use std::time::Duration;
 

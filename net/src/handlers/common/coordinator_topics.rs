@@ -3,11 +3,11 @@
 use super::change::{NewTopic, create_topic};
 use super::rejection::Rejection;
 use crate::service::Service;
-use crate::wire::ErrorCode;
-use millrace_engine::api::coord::GROUP_TOPIC;
-use millrace_engine::api::share::SHARE_TOPIC;
-use millrace_engine::api::txn::TXN_TOPIC;
-use millrace_engine::rt;
+use millrace_coord::GROUP_TOPIC;
+use millrace_coord::share::SHARE_TOPIC;
+use millrace_coord::txn::TXN_TOPIC;
+use millrace_rt as rt;
+use millrace_wire::ErrorCode;
 
 /// The coordinator topic with this name, if there is one.
 pub(crate) fn coordinator_topic(name: &str) -> Option<&'static str> {

@@ -5,9 +5,9 @@ use super::operations;
 use super::rejection::{GROUP_TOPIC_DENIED, Rejection};
 use crate::authorizer::Authorizer;
 use crate::errors;
-use crate::wire::{ErrorCode, Str};
-use millrace_engine::api::coord::GroupError;
-use millrace_engine::api::meta::access::Operation;
+use millrace_coord::types::GroupError;
+use millrace_meta::access::Operation;
+use millrace_wire::{ErrorCode, Str};
 use std::future::Future;
 
 /// # Errors

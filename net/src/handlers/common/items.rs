@@ -1,6 +1,6 @@
 //! Helpers for the items of a request: bounded concurrency that preserves their order, and duplicate detection.
 
-use millrace_engine::rt;
+use millrace_rt as rt;
 use std::collections::{HashMap, HashSet};
 use std::future::Future;
 use std::hash::Hash;
@@ -48,8 +48,8 @@ pub(crate) fn occurrences<K: Hash + Eq>(keys: impl IntoIterator<Item = K>) -> Ha
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::Str;
     use futures_lite::future::{block_on, yield_now};
+    use millrace_wire::Str;
 
     #[test]
     fn results_come_in_the_order_of_the_items_however_long_each_takes() {

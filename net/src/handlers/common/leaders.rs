@@ -1,8 +1,8 @@
 //! Collects current leaders and their endpoints for responses to clients with stale metadata (KIP-951).
 
 use crate::advertised::{AdvertisedBrokers, Endpoint};
-use crate::wire::ErrorCode;
-use millrace_engine::api::meta::Topic;
+use millrace_meta::Topic;
+use millrace_wire::ErrorCode;
 
 /// The leader of a partition, by the id that clients know.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -74,8 +74,8 @@ pub(crate) fn is_stale_metadata_error(error: ErrorCode) -> bool {
 pub(crate) mod tests {
     use super::*;
     use crate::config::ListenerConfig;
-    use millrace_engine::api::meta::{Command, Image, machine};
-    use millrace_engine::types::TopicId;
+    use millrace_meta::{Command, Image, machine};
+    use millrace_types::TopicId;
 
     /// Node 1 (this one) at `host1:9091` and node 2 at `host2:9092`; partitions 0 and 2 of topic `t` are on node 2.
     pub(crate) fn two_nodes() -> Image {

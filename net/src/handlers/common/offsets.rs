@@ -4,10 +4,10 @@ use super::authorized_topics::AuthorizedTopics;
 use super::change::try_catch_up;
 use super::partitions::has_partition;
 use crate::service::Service;
-use crate::wire::{ErrorCode, Str};
-use millrace_engine::api::coord::OffsetToCommit;
-use millrace_engine::api::meta::Topic;
-use millrace_engine::types::{LeaderEpoch, Offset, TopicId};
+use millrace_coord::types::OffsetToCommit;
+use millrace_meta::Topic;
+use millrace_types::{LeaderEpoch, Offset, TopicId};
+use millrace_wire::{ErrorCode, Str};
 use uuid::Uuid;
 
 /// An offset as a request has it.

@@ -6,8 +6,8 @@ use Operation::{
     Alter, AlterConfigs, ClusterAction, Create, Delete, Describe, DescribeConfigs, IdempotentWrite,
     Read, Write,
 };
-use millrace_engine::api::meta::access::acls::CLUSTER_NAME;
-use millrace_engine::api::meta::access::{Operation, Resource};
+use millrace_meta::access::acls::CLUSTER_NAME;
+use millrace_meta::access::{Operation, Resource};
 
 fn bits(authorizer: &Authorizer, all: &[Operation], resource: (Resource, &str)) -> i32 {
     let allowed = all.iter().filter(|one| authorizer.allows(**one, resource));

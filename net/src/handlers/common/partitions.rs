@@ -3,9 +3,9 @@
 use super::authorized_topics::AuthorizedTopics;
 use super::items::for_each;
 use crate::service::Service;
-use crate::wire::{ApiKey, ErrorCode, Str};
-use millrace_engine::api::meta::{Image, Topic};
-use millrace_engine::types::PartitionId;
+use millrace_meta::{Image, Topic};
+use millrace_types::PartitionId;
+use millrace_wire::{ApiKey, ErrorCode, Str};
 use std::future::Future;
 
 /// Whether the topic has a partition with this index.

@@ -3,8 +3,8 @@
 use crate::advertised::{AdvertisedBrokers, AssignmentError};
 use crate::errors;
 use crate::quotas::QuotaExceeded;
-use crate::wire::ErrorCode;
-use millrace_engine::api::meta::{MetaError, names};
+use millrace_meta::{MetaError, names};
+use millrace_wire::ErrorCode;
 
 /// The name of the metadata's log to clients. It is no topic, but its name is a valid one.
 pub(crate) const METADATA_TOPIC: &str = "__cluster_metadata";

@@ -1,6 +1,6 @@
 //! The outcome of a request apart from its response: whether the response has an error, or why there is no response.
 
-use crate::wire::{ErrorCode, WireError};
+use millrace_wire::{ErrorCode, WireError};
 
 /// A response that may have an error somewhere.
 pub(crate) trait HasError {

@@ -10,14 +10,14 @@ use crate::handlers::common::response::impl_has_error;
 use crate::handlers::configs::broker_loggers;
 use crate::handlers::configs::resource::{ConfigResource, authorize, node_named};
 use crate::service::Service;
-use crate::wire::alter_configs::{
+use millrace_meta::access::Operation;
+use millrace_meta::config::{Note, check_dynamic_protection, notes};
+use millrace_meta::{ConfigEdit, MetaError, Overrides};
+use millrace_wire::alter_configs::{
     AlterConfigsRequest, AlterConfigsResourceResponse, AlterConfigsResponse, AlterableConfig,
 };
-use crate::wire::config_codes::resource;
-use crate::wire::{ErrorCode, Str};
-use millrace_engine::api::meta::access::Operation;
-use millrace_engine::api::meta::config::{Note, check_dynamic_protection, notes};
-use millrace_engine::api::meta::{ConfigEdit, MetaError, Overrides};
+use millrace_wire::config_codes::resource;
+use millrace_wire::{ErrorCode, Str};
 
 impl_has_error!(AlterConfigsResponse: responses.error_code);
 

@@ -5,10 +5,10 @@ use crate::handlers::common::rejection::Rejection;
 use crate::handlers::configs::resource::node_named;
 use crate::loggers::{LEVELS, LogLevels, ROOT};
 use crate::service::Service;
-use crate::wire::config_codes::source;
-use crate::wire::describe_configs::DescribeConfigsResourceResult;
-use crate::wire::{ErrorCode, Str};
-use millrace_engine::api::meta::{ConfigEdit, ConfigOp};
+use millrace_meta::{ConfigEdit, ConfigOp};
+use millrace_wire::config_codes::source;
+use millrace_wire::describe_configs::DescribeConfigsResourceResult;
+use millrace_wire::{ErrorCode, Str};
 use std::collections::BTreeSet;
 
 fn reject<T>(code: ErrorCode, why: impl Into<String>) -> Result<T, Rejection> {

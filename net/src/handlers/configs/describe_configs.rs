@@ -8,16 +8,16 @@ use crate::handlers::common::response::impl_has_error;
 use crate::handlers::configs::resource::{self as resources, ConfigResource};
 use crate::handlers::configs::{broker_loggers, network_settings, node_report};
 use crate::service::Service;
-use crate::wire::config_codes::resource;
-use crate::wire::describe_configs::{
+use millrace_meta::Image;
+use millrace_meta::access::Operation;
+use millrace_meta::config::{ConfigEntry, UnknownEntry};
+use millrace_rt as rt;
+use millrace_wire::config_codes::resource;
+use millrace_wire::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult,
     DescribeConfigsResponse, DescribeConfigsResult, DescribeConfigsSynonym,
 };
-use crate::wire::{ErrorCode, Str};
-use millrace_engine::api::meta::Image;
-use millrace_engine::api::meta::access::Operation;
-use millrace_engine::api::meta::config::{ConfigEntry, UnknownEntry};
-use millrace_engine::rt;
+use millrace_wire::{ErrorCode, Str};
 
 /// First version with types and documentation.
 const DOCUMENTATION_VERSION_MIN: i16 = 3;
@@ -209,7 +209,7 @@ fn describe_config(entry: ConfigEntry, shown: DescribeOptions) -> DescribeConfig
 #[cfg(test)]
 mod tests {
     use super::*;
-    use millrace_engine::api::meta::config::{ConfigSource, ConfigSynonym, ConfigType};
+    use millrace_meta::config::{ConfigSource, ConfigSynonym, ConfigType};
 
     #[test]
     fn sensitive_values_are_not_shown_not_even_as_synonyms() {

@@ -6,13 +6,13 @@ use crate::handlers::common::rejection::Rejection;
 use crate::handlers::common::response::impl_has_error;
 use crate::handlers::configs::alter_configs::{AlterResult, ResourceEdit, alter_all, null_value};
 use crate::service::Service;
-use crate::wire::ErrorCode;
-use crate::wire::config_codes::operation;
-use crate::wire::incremental_alter_configs::{
+use millrace_meta::{ConfigEdit, ConfigOp};
+use millrace_wire::ErrorCode;
+use millrace_wire::config_codes::operation;
+use millrace_wire::incremental_alter_configs::{
     AlterConfigsResourceResponse, AlterableConfig, IncrementalAlterConfigsRequest,
     IncrementalAlterConfigsResponse,
 };
-use millrace_engine::api::meta::{ConfigEdit, ConfigOp};
 
 impl_has_error!(IncrementalAlterConfigsResponse: responses.error_code);
 

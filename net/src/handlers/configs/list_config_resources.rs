@@ -2,11 +2,11 @@
 
 use crate::handlers::common::response::impl_has_error;
 use crate::service::Service;
-use crate::wire::config_codes::resource::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC};
-use crate::wire::list_config_resources::{
+use millrace_wire::config_codes::resource::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC};
+use millrace_wire::list_config_resources::{
     ConfigResource, ListConfigResourcesRequest, ListConfigResourcesResponse,
 };
-use crate::wire::{ErrorCode, Str};
+use millrace_wire::{ErrorCode, Str};
 
 /// First version that can select types.
 const TYPES_VERSION_MIN: i16 = 1;

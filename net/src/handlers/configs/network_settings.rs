@@ -2,8 +2,8 @@
 
 use crate::handlers::topics::describe_topic_partitions;
 use crate::service::Service;
-use millrace_engine::api::meta::Image;
-use millrace_engine::api::meta::config::ConfigEntry;
+use millrace_meta::Image;
+use millrace_meta::config::ConfigEntry;
 use millrace_security::mechanism::Mechanism;
 
 pub(super) fn correct(entries: &mut [ConfigEntry], service: &Service, image: &Image) {

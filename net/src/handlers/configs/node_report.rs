@@ -5,13 +5,13 @@
 use crate::authorizer::Authorizer;
 use crate::handlers::common::rejection::Rejection;
 use crate::service::Service;
-use crate::wire::Str;
-use crate::wire::config_codes::{resource, source};
-use crate::wire::describe_configs::{
+use millrace_engine::api::NodeReport;
+use millrace_meta::access::Operation;
+use millrace_wire::Str;
+use millrace_wire::config_codes::{resource, source};
+use millrace_wire::describe_configs::{
     DescribeConfigsResource, DescribeConfigsResourceResult, DescribeConfigsResult,
 };
-use millrace_engine::api::NodeReport;
-use millrace_engine::api::meta::access::Operation;
 
 pub(super) fn is_requested(requested: &DescribeConfigsResource) -> bool {
     let keys = requested.configuration_keys.as_deref();

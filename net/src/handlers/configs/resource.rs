@@ -3,10 +3,10 @@
 use crate::advertised::AdvertisedBrokers;
 use crate::authorizer::Authorizer;
 use crate::handlers::common::rejection::Rejection;
-use crate::wire::ErrorCode;
-use crate::wire::config_codes::resource;
-use millrace_engine::api::meta::access::Operation;
-use millrace_engine::api::meta::{Command, ConfigEdit, Image, Topic};
+use millrace_meta::access::Operation;
+use millrace_meta::{Command, ConfigEdit, Image, Topic};
+use millrace_wire::ErrorCode;
+use millrace_wire::config_codes::resource;
 use std::sync::Arc;
 
 /// A resource whose settings are shown or changed.

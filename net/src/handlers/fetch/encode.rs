@@ -6,11 +6,11 @@ use crate::advertised::Endpoint;
 use crate::handlers::common::leaders::Leader;
 use crate::send_buffer::{ResponseBody, SendBuffer};
 use crate::topic_ref::{ID_VERSION_MIN, OwnedTopicRef, TopicRef};
-use crate::wire::fetch::{FetchRequest, NodeEndpoint};
-use crate::wire::{ErrorCode, Message, WireError, Writer};
-use millrace_engine::api::Fetched;
-use millrace_engine::api::meta::Topic;
-use millrace_engine::types::Offset;
+use millrace_meta::Topic;
+use millrace_storage::requests::Fetched;
+use millrace_types::Offset;
+use millrace_wire::fetch::{FetchRequest, NodeEndpoint};
+use millrace_wire::{ErrorCode, Message, WireError, Writer};
 use std::sync::Arc;
 use uuid::Uuid;
 
@@ -219,14 +219,14 @@ fn encode_partition(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::fetch::{
+    use bytes::Bytes;
+    use millrace_storage::requests::{Diverging, RecordChunk};
+    use millrace_types::{LeaderEpoch, TopicId};
+    use millrace_wire::fetch::{
         AbortedTransaction, EpochEndOffset, FetchResponse, FetchableTopicResponse,
         LeaderIdAndEpoch, PartitionData,
     };
-    use crate::wire::{Records, Str, frame};
-    use bytes::Bytes;
-    use millrace_engine::api::{self, Diverging, RecordChunk};
-    use millrace_engine::types::{LeaderEpoch, TopicId};
+    use millrace_wire::{Records, Str, frame};
 
     fn chunk(byte: u8, length: usize) -> RecordChunk {
         RecordChunk::Owned(Bytes::from(vec![byte; length]))
@@ -278,7 +278,7 @@ mod tests {
                     epoch: LeaderEpoch(4),
                     end_offset: Offset(77),
                 }),
-                aborted: Some(vec![api::AbortedTransaction {
+                aborted: Some(vec![millrace_storage::requests::AbortedTransaction {
                     producer_id: 9,
                     first_offset: Offset(30),
                 }]),

@@ -17,17 +17,18 @@ use crate::send_buffer::SendBuffer;
 use crate::service::Service;
 use crate::sessions::fetch::FetchContext;
 use crate::topic_ref::TopicRef;
-use crate::wire::fetch::{FetchPartition, FetchRequest};
-use crate::wire::{ApiKey, ErrorCode};
 use encode::{
     ResponseHead, ResponsePartition, ResponseTopic, SESSION_VERSION_MIN, encode, no_data,
 };
 use futures_lite::future::or;
-use millrace_engine::api::meta::Topic;
-use millrace_engine::api::meta::access::Operation;
-use millrace_engine::api::{FetchItem, FetchOptions, FetchResult, FetchWatch, Image};
-use millrace_engine::rt::{self, Class};
-use millrace_engine::types::{LeaderEpoch, Offset, PartitionId};
+use millrace_engine::api::FetchWatch;
+use millrace_meta::access::Operation;
+use millrace_meta::{Image, Topic};
+use millrace_rt::{self as rt, Class};
+use millrace_storage::requests::{FetchItem, FetchOptions, FetchResult};
+use millrace_types::{LeaderEpoch, Offset, PartitionId};
+use millrace_wire::fetch::{FetchPartition, FetchRequest};
+use millrace_wire::{ApiKey, ErrorCode};
 use read_replica::RackedConsumer;
 use std::future::Future;
 use std::pin::Pin;

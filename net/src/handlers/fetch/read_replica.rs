@@ -1,9 +1,9 @@
 //! Chooses the replica that a consumer with a `client.rack` fetches from (KIP-392).
 
 use crate::service::Service;
-use millrace_engine::api::meta::{FeatureLevel, PartitionMeta};
-use millrace_engine::api::{Image, Tiering};
-use millrace_engine::types::{Offset, PartitionId};
+use millrace_engine::api::Tiering;
+use millrace_meta::{FeatureLevel, Image, PartitionMeta};
+use millrace_types::{Offset, PartitionId};
 
 /// A consumer that followers may serve.
 pub(super) struct RackedConsumer {

@@ -6,13 +6,12 @@ use crate::handlers::common::group_access::{GroupDescription, describe_authorize
 use crate::handlers::common::rejection::Rejection;
 use crate::handlers::common::response::impl_has_error;
 use crate::service::Service;
-use crate::wire::Str;
-use crate::wire::consumer_group_describe::{
+use millrace_coord::consumer::{DescribedConsumer, DescribedConsumerGroup, NamedAssignment};
+use millrace_coord::types::GroupError;
+use millrace_wire::Str;
+use millrace_wire::consumer_group_describe::{
     Assignment, ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, DescribedGroup,
     Member, TopicPartitions,
-};
-use millrace_engine::api::coord::{
-    DescribedConsumer, DescribedConsumerGroup, GroupError, NamedAssignment,
 };
 use uuid::Uuid;
 
@@ -125,8 +124,8 @@ mod tests {
     use super::*;
     use crate::handlers::common::response::HasError;
     use crate::send_buffer::SendBuffer;
-    use millrace_engine::api::coord::ConsumerState;
-    use millrace_engine::types::TopicId;
+    use millrace_coord::consumer::ConsumerState;
+    use millrace_types::TopicId;
 
     #[test]
     fn every_version_can_carry_its_answer() {

@@ -7,14 +7,13 @@ use crate::handlers::common::caller::Caller;
 use crate::handlers::common::group_access::authorize_heartbeat;
 use crate::handlers::common::response::impl_has_error;
 use crate::service::Service;
-use crate::wire::consumer_group_heartbeat::{
+use millrace_coord::consumer::{ConsumerHeartbeat, ConsumerHeartbeatResponse, MemberUser};
+use millrace_coord::types::GroupError;
+use millrace_types::TopicId;
+use millrace_wire::consumer_group_heartbeat::{
     Assignment, ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, TopicPartitions,
 };
-use crate::wire::{ErrorCode, Str};
-use millrace_engine::api::coord::{
-    ConsumerHeartbeat, ConsumerHeartbeatResponse, GroupError, MemberUser,
-};
-use millrace_engine::types::TopicId;
+use millrace_wire::{ErrorCode, Str};
 use uuid::Uuid;
 
 /// First version in which members choose their ids themselves.

@@ -6,10 +6,12 @@ use crate::handlers::common::items::{deduplicate, for_each};
 use crate::handlers::common::rejection::Rejection;
 use crate::handlers::common::response::impl_has_error;
 use crate::service::Service;
-use crate::wire::Str;
-use crate::wire::delete_groups::{DeletableGroupResult, DeleteGroupsRequest, DeleteGroupsResponse};
-use millrace_engine::api::coord::GroupError;
-use millrace_engine::api::meta::access::Operation;
+use millrace_coord::types::GroupError;
+use millrace_meta::access::Operation;
+use millrace_wire::Str;
+use millrace_wire::delete_groups::{
+    DeletableGroupResult, DeleteGroupsRequest, DeleteGroupsResponse,
+};
 
 impl_has_error!(DeleteGroupsResponse: results.error_code);
 

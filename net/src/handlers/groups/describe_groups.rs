@@ -6,12 +6,13 @@ use crate::handlers::common::items::{deduplicate, for_each};
 use crate::handlers::common::operations;
 use crate::handlers::common::response::impl_has_error;
 use crate::service::Service;
-use crate::wire::describe_groups::{
+use millrace_coord::classic::GroupState;
+use millrace_coord::types::GroupError;
+use millrace_meta::access::Operation;
+use millrace_wire::describe_groups::{
     DescribeGroupsRequest, DescribeGroupsResponse, DescribedGroup, DescribedGroupMember,
 };
-use crate::wire::{ErrorCode, Str};
-use millrace_engine::api::coord::{self, GroupError, GroupState};
-use millrace_engine::api::meta::access::Operation;
+use millrace_wire::{ErrorCode, Str};
 
 /// First version in which an unknown group is an error; before, it is shown as dead.
 const NOT_FOUND_VERSION_MIN: i16 = 6;
@@ -50,14 +51,14 @@ pub(crate) async fn handle(
 
 fn respond(
     group: Str,
-    described: Result<coord::DescribedGroup, GroupError>,
+    described: Result<millrace_coord::classic::DescribedGroup, GroupError>,
     version: i16,
 ) -> DescribedGroup {
     let dead = || DescribedGroup {
         group_state: Str::from_static(GroupState::Dead.name()),
         ..Default::default()
     };
-    let member = |member: coord::DescribedMember| DescribedGroupMember {
+    let member = |member: millrace_coord::classic::DescribedMember| DescribedGroupMember {
         member_id: member.member.into(),
         group_instance_id: member.instance.map(Str::from),
         client_id: member.client_id.into(),
@@ -98,12 +99,12 @@ mod tests {
     use crate::send_buffer::SendBuffer;
     use bytes::Bytes;
 
-    fn known() -> coord::DescribedGroup {
-        coord::DescribedGroup {
+    fn known() -> millrace_coord::classic::DescribedGroup {
+        millrace_coord::classic::DescribedGroup {
             state: GroupState::Stable,
             protocol_type: "consumer".into(),
             protocol: "range".into(),
-            members: vec![coord::DescribedMember {
+            members: vec![millrace_coord::classic::DescribedMember {
                 member: "m".into(),
                 instance: Some("i".into()),
                 client_id: "c".into(),

@@ -7,12 +7,15 @@ use crate::handlers::common::coordinator_topics::{ensure_topic, unavailable};
 use crate::handlers::common::rejection::Rejection;
 use crate::handlers::common::response::impl_has_error;
 use crate::service::Service;
-use crate::wire::find_coordinator::{Coordinator, FindCoordinatorRequest, FindCoordinatorResponse};
-use crate::wire::{ErrorCode, Str};
-use millrace_engine::api::coord::{GROUP_TOPIC, partition_of};
-use millrace_engine::api::meta::access::Operation;
-use millrace_engine::api::share::{SHARE_TOPIC, ShareKey};
-use millrace_engine::api::txn::TXN_TOPIC;
+use millrace_coord::share::SHARE_TOPIC;
+use millrace_coord::share::records::ShareKey;
+use millrace_coord::txn::TXN_TOPIC;
+use millrace_coord::{GROUP_TOPIC, partition_of};
+use millrace_meta::access::Operation;
+use millrace_wire::find_coordinator::{
+    Coordinator, FindCoordinatorRequest, FindCoordinatorResponse,
+};
+use millrace_wire::{ErrorCode, Str};
 
 /// First version with several keys.
 const BATCH_VERSION_MIN: i16 = 4;
@@ -165,8 +168,8 @@ mod tests {
     use crate::config::ListenerConfig;
     use crate::handlers::tests::image;
     use crate::send_buffer::SendBuffer;
-    use millrace_engine::api::meta::Image;
-    use millrace_engine::types::PartitionId;
+    use millrace_meta::Image;
+    use millrace_types::PartitionId;
 
     fn encodes(response: &FindCoordinatorResponse, version: i16) {
         let mut out = SendBuffer::default();

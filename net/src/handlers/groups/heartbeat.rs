@@ -4,10 +4,10 @@ use crate::client_context::ClientContext;
 use crate::errors;
 use crate::handlers::common::response::impl_has_error;
 use crate::service::Service;
-use crate::wire::ErrorCode;
-use crate::wire::heartbeat::{HeartbeatRequest, HeartbeatResponse};
-use millrace_engine::api::coord::{GroupError, GroupMemberIdentity};
-use millrace_engine::api::meta::access::Operation;
+use millrace_coord::types::{GroupError, GroupMemberIdentity};
+use millrace_meta::access::Operation;
+use millrace_wire::ErrorCode;
+use millrace_wire::heartbeat::{HeartbeatRequest, HeartbeatResponse};
 
 impl_has_error!(HeartbeatResponse: error_code);
 

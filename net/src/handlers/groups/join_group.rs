@@ -6,11 +6,12 @@ use crate::errors;
 use crate::handlers::common::caller::Caller;
 use crate::handlers::common::response::impl_has_error;
 use crate::service::Service;
-use crate::wire::join_group::{JoinGroupRequest, JoinGroupResponse, JoinGroupResponseMember};
-use crate::wire::{ErrorCode, Str};
 use bytes::Bytes;
-use millrace_engine::api::coord::{GroupError, JoinGroup, JoinGroupResult, JoinedMember};
-use millrace_engine::api::meta::access::Operation;
+use millrace_coord::classic::{JoinGroup, JoinGroupResult, JoinedMember};
+use millrace_coord::types::GroupError;
+use millrace_meta::access::Operation;
+use millrace_wire::join_group::{JoinGroupRequest, JoinGroupResponse, JoinGroupResponseMember};
+use millrace_wire::{ErrorCode, Str};
 
 /// First version with a rebalance timeout of its own.
 const REBALANCE_TIMEOUT_VERSION_MIN: i16 = 1;
@@ -110,7 +111,7 @@ mod tests {
     use super::*;
     use crate::handlers::common::response::HasError;
     use crate::send_buffer::SendBuffer;
-    use crate::wire::join_group::JoinGroupRequestProtocol;
+    use millrace_wire::join_group::JoinGroupRequestProtocol;
     use std::net::IpAddr;
 
     fn caller() -> Caller {

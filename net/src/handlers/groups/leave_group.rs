@@ -4,12 +4,13 @@ use crate::client_context::ClientContext;
 use crate::errors;
 use crate::handlers::common::response::impl_has_error;
 use crate::service::Service;
-use crate::wire::ErrorCode;
-use crate::wire::leave_group::{
+use millrace_coord::classic::LeavingMember;
+use millrace_coord::types::GroupError;
+use millrace_meta::access::Operation;
+use millrace_wire::ErrorCode;
+use millrace_wire::leave_group::{
     LeaveGroupRequest, LeaveGroupResponse, MemberIdentity, MemberResponse,
 };
-use millrace_engine::api::coord::{GroupError, LeavingMember};
-use millrace_engine::api::meta::access::Operation;
 
 /// First version in which several members may leave.
 const BATCH_VERSION_MIN: i16 = 3;

@@ -4,10 +4,10 @@ use crate::client_context::ClientContext;
 use crate::errors;
 use crate::handlers::common::response::impl_has_error;
 use crate::service::Service;
-use crate::wire::Str;
-use crate::wire::list_groups::{ListGroupsRequest, ListGroupsResponse, ListedGroup};
-use millrace_engine::api::coord::{self, GroupError};
-use millrace_engine::api::meta::access::{Operation, Resource};
+use millrace_coord::types::GroupError;
+use millrace_meta::access::{Operation, Resource};
+use millrace_wire::Str;
+use millrace_wire::list_groups::{ListGroupsRequest, ListGroupsResponse, ListedGroup};
 
 impl_has_error!(ListGroupsResponse: error_code);
 
@@ -31,7 +31,7 @@ pub(crate) async fn handle(
 
 fn respond(
     request: &ListGroupsRequest,
-    groups: Result<Vec<coord::ListedGroup>, GroupError>,
+    groups: Result<Vec<millrace_coord::types::ListedGroup>, GroupError>,
 ) -> ListGroupsResponse {
     let groups = match groups {
         Ok(groups) => groups,
@@ -48,11 +48,11 @@ fn respond(
                 .iter()
                 .any(|wanted| wanted.eq_ignore_ascii_case(value))
     };
-    let is_wanted = |group: &coord::ListedGroup| {
+    let is_wanted = |group: &millrace_coord::types::ListedGroup| {
         lets_through(&request.states_filter, group.state)
             && lets_through(&request.types_filter, group.kind)
     };
-    let listed = |group: coord::ListedGroup| ListedGroup {
+    let listed = |group: millrace_coord::types::ListedGroup| ListedGroup {
         group_id: group.group.into(),
         protocol_type: group.protocol_type.into(),
         group_state: Str::from_static(group.state),
@@ -68,10 +68,11 @@ fn respond(
 mod tests {
     use super::*;
     use crate::send_buffer::SendBuffer;
-    use millrace_engine::api::coord::{ConsumerState, GroupState};
+    use millrace_coord::classic::GroupState;
+    use millrace_coord::consumer::ConsumerState;
 
-    fn groups() -> Vec<coord::ListedGroup> {
-        let group = |name: &str, kind, state| coord::ListedGroup {
+    fn groups() -> Vec<millrace_coord::types::ListedGroup> {
+        let group = |name: &str, kind, state| millrace_coord::types::ListedGroup {
             group: name.into(),
             protocol_type: "consumer".into(),
             kind,

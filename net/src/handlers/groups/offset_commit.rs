@@ -9,14 +9,14 @@ use crate::handlers::common::offsets::{
 };
 use crate::handlers::common::response::impl_has_error;
 use crate::service::Service;
-use crate::wire::ErrorCode;
-use crate::wire::offset_commit::{
+use millrace_coord::types::{CommitOffsets, GroupError, GroupMemberIdentity};
+use millrace_meta::Image;
+use millrace_meta::access::Operation;
+use millrace_wire::ErrorCode;
+use millrace_wire::offset_commit::{
     OffsetCommitRequest, OffsetCommitResponse, OffsetCommitResponsePartition,
     OffsetCommitResponseTopic,
 };
-use millrace_engine::api::coord::{CommitOffsets, GroupError, GroupMemberIdentity};
-use millrace_engine::api::meta::Image;
-use millrace_engine::api::meta::access::Operation;
 
 /// First version with topic ids.
 const ID_VERSION_MIN: i16 = 10;
@@ -119,10 +119,10 @@ mod tests {
     use crate::handlers::common::response::HasError;
     use crate::handlers::tests::image;
     use crate::send_buffer::SendBuffer;
-    use crate::wire::Str;
-    use crate::wire::offset_commit::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
-    use millrace_engine::api::coord::OffsetToCommit;
-    use millrace_engine::types::{LeaderEpoch, Offset};
+    use millrace_coord::types::OffsetToCommit;
+    use millrace_types::{LeaderEpoch, Offset};
+    use millrace_wire::Str;
+    use millrace_wire::offset_commit::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
     use uuid::Uuid;
 
     fn partition(index: i32) -> OffsetCommitRequestPartition {

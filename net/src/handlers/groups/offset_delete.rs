@@ -4,13 +4,13 @@ use crate::client_context::ClientContext;
 use crate::errors;
 use crate::handlers::common::response::impl_has_error;
 use crate::service::Service;
-use crate::wire::offset_delete::{
+use millrace_coord::types::GroupError;
+use millrace_meta::access::{Operation, Resource};
+use millrace_wire::offset_delete::{
     OffsetDeleteRequest, OffsetDeleteRequestTopic, OffsetDeleteResponse,
     OffsetDeleteResponsePartition, OffsetDeleteResponseTopic,
 };
-use crate::wire::{ErrorCode, Str};
-use millrace_engine::api::coord::GroupError;
-use millrace_engine::api::meta::access::{Operation, Resource};
+use millrace_wire::{ErrorCode, Str};
 
 type Deleted = Result<Vec<Vec<Result<(), GroupError>>>, GroupError>;
 
@@ -134,7 +134,7 @@ mod tests {
     use super::*;
     use crate::handlers::common::response::HasError;
     use crate::send_buffer::SendBuffer;
-    use crate::wire::offset_delete::OffsetDeleteRequestPartition;
+    use millrace_wire::offset_delete::OffsetDeleteRequestPartition;
 
     fn requested() -> Vec<RequestedTopic> {
         let topic = |name: &'static str, indexes: &[i32]| OffsetDeleteRequestTopic {

@@ -7,13 +7,13 @@ use crate::handlers::common::authorized_topics::AuthorizedTopics;
 use crate::handlers::common::items::for_each;
 use crate::handlers::common::response::impl_has_error;
 use crate::service::Service;
-use crate::wire::offset_fetch::{
+use millrace_coord::types::{CommittedOffset, FetchOffsets, FetchedOffsets};
+use millrace_meta::access::Operation;
+use millrace_wire::offset_fetch::{
     OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopic, OffsetFetchResponse,
     OffsetFetchResponseGroup, OffsetFetchResponsePartition, OffsetFetchResponseTopic,
 };
-use crate::wire::{ErrorCode, Str};
-use millrace_engine::api::coord::{CommittedOffset, FetchOffsets, FetchedOffsets};
-use millrace_engine::api::meta::access::Operation;
+use millrace_wire::{ErrorCode, Str};
 use std::collections::HashSet;
 use uuid::Uuid;
 
@@ -243,8 +243,8 @@ mod tests {
     use crate::handlers::common::response::HasError;
     use crate::handlers::tests::{image, known};
     use crate::send_buffer::SendBuffer;
-    use millrace_engine::api::Image;
-    use millrace_engine::types::{LeaderEpoch, Offset};
+    use millrace_meta::Image;
+    use millrace_types::{LeaderEpoch, Offset};
 
     fn committed(offset: i64) -> CommittedOffset {
         CommittedOffset {

@@ -5,11 +5,12 @@ use crate::client_context::ClientContext;
 use crate::errors;
 use crate::handlers::common::response::impl_has_error;
 use crate::service::Service;
-use crate::wire::sync_group::{SyncGroupRequest, SyncGroupResponse};
-use crate::wire::{ErrorCode, Str};
 use bytes::Bytes;
-use millrace_engine::api::coord::{GroupError, SyncGroup, SyncGroupResult};
-use millrace_engine::api::meta::access::Operation;
+use millrace_coord::classic::{SyncGroup, SyncGroupResult};
+use millrace_coord::types::GroupError;
+use millrace_meta::access::Operation;
+use millrace_wire::sync_group::{SyncGroupRequest, SyncGroupResponse};
+use millrace_wire::{ErrorCode, Str};
 
 /// First version in which a member names its protocol.
 const PROTOCOL_VERSION_MIN: i16 = 5;
@@ -83,7 +84,7 @@ fn respond(synced: Result<SyncGroupResult, GroupError>) -> SyncGroupResponse {
 mod tests {
     use super::*;
     use crate::send_buffer::SendBuffer;
-    use crate::wire::sync_group::SyncGroupRequestAssignment;
+    use millrace_wire::sync_group::SyncGroupRequestAssignment;
 
     fn request() -> SyncGroupRequest {
         SyncGroupRequest {

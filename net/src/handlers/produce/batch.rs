@@ -2,10 +2,10 @@
 //!
 //! An accepted batch has a complete header. The engine validates the CRC, the producer state and the records.
 
-use crate::wire::ErrorCode;
 use bytes::Bytes;
-use millrace_engine::records::{Codec, LOG_OVERHEAD, at, claimed_codec};
-use millrace_engine::types::limits::BATCH_HEADER_BYTES;
+use millrace_records::{Codec, LOG_OVERHEAD, at, claimed_codec};
+use millrace_types::limits::BATCH_HEADER_BYTES;
+use millrace_wire::ErrorCode;
 
 /// First version that may carry zstd.
 const ZSTD_VERSION_MIN: i16 = 7;

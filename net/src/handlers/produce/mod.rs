@@ -16,17 +16,17 @@ use crate::handlers::common::rejection::TOPIC_DENIED;
 use crate::handlers::common::response::NoResponse;
 use crate::send_buffer::SendBuffer;
 use crate::service::Service;
-use crate::wire::produce::{
+use batch::single_batch;
+use millrace_base::error::PartitionError;
+use millrace_engine::api::{Prepared, needs_preparing};
+use millrace_meta::access::Operation;
+use millrace_storage::requests::{Acks, AppendItem, AppendResult, RejectedAppend};
+use millrace_types::{PartitionId, TopicId};
+use millrace_wire::produce::{
     BatchIndexAndErrorMessage, LeaderIdAndEpoch, NodeEndpoint, PartitionProduceData,
     PartitionProduceResponse, ProduceRequest, ProduceResponse, TopicProduceResponse,
 };
-use crate::wire::{ApiKey, ErrorCode, Str};
-use batch::single_batch;
-use millrace_engine::api::meta::access::Operation;
-use millrace_engine::api::{
-    Acks, AppendItem, AppendResult, PartitionError, Prepared, RejectedAppend, needs_preparing,
-};
-use millrace_engine::types::{PartitionId, TopicId};
+use millrace_wire::{ApiKey, ErrorCode, Str};
 use std::future::Future;
 use std::pin::Pin;
 use std::time::Duration;

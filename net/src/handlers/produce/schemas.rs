@@ -2,8 +2,11 @@
 
 use super::{MESSAGE_VERSION_MIN, PendingResponse, RECORD_ERRORS_MAX};
 use crate::service::Service;
-use crate::wire::produce::BatchIndexAndErrorMessage;
-use millrace_engine::api::{AppendItem, Image, PartitionError, Prepared};
+use millrace_base::error::PartitionError;
+use millrace_engine::api::Prepared;
+use millrace_meta::Image;
+use millrace_storage::requests::AppendItem;
+use millrace_wire::produce::BatchIndexAndErrorMessage;
 
 pub(super) async fn validate(
     service: &Service,

@@ -2,10 +2,10 @@
 //!
 //! Clients may not write to internal topics, except with the client ID that Kafka reserves for its admin tools.
 
-use crate::wire::ErrorCode;
-use crate::wire::produce::TopicProduceData;
-use millrace_engine::api::meta::{Image, Topic};
-use millrace_engine::types::TopicId;
+use millrace_meta::{Image, Topic};
+use millrace_types::TopicId;
+use millrace_wire::ErrorCode;
+use millrace_wire::produce::TopicProduceData;
 use std::sync::Arc;
 
 /// First version that identifies topics by ID.

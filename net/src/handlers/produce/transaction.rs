@@ -9,13 +9,13 @@ use crate::errors;
 use crate::handlers::common::partitions::has_partition;
 use crate::handlers::common::rejection::TRANSACTIONAL_ID_DENIED;
 use crate::service::Service;
-use crate::wire::ErrorCode;
-use crate::wire::produce::ProduceRequest;
 use bytes::Bytes;
-use millrace_engine::api::meta::access::Operation;
-use millrace_engine::api::txn::{Membership, Producer, TxnError, TxnProducer};
-use millrace_engine::records::{BatchHeader, claims_transaction};
-use millrace_engine::types::PartitionId;
+use millrace_coord::txn::types::{Membership, Producer, TxnError, TxnProducer};
+use millrace_meta::access::Operation;
+use millrace_records::{BatchHeader, claims_transaction};
+use millrace_types::PartitionId;
+use millrace_wire::ErrorCode;
+use millrace_wire::produce::ProduceRequest;
 use std::collections::BTreeMap;
 
 /// First version that adds partitions to the transaction implicitly.

@@ -6,11 +6,11 @@ use crate::handlers::common::authorized_topics::AuthorizedTopics;
 use crate::handlers::common::partitions::has_partition;
 use crate::handlers::common::rejection::Rejection;
 use crate::service::Service;
-use crate::wire::ErrorCode;
-use crate::wire::share_fetch::AcknowledgementBatch;
-use millrace_engine::api::meta::access::Operation;
-use millrace_engine::api::share::{AckBatch, AckType, ShareAck, ShareMember};
-use millrace_engine::types::{Offset, PartitionId};
+use millrace_coord::share::types::{AckBatch, AckType, ShareAck, ShareMember};
+use millrace_meta::access::Operation;
+use millrace_types::{Offset, PartitionId};
+use millrace_wire::ErrorCode;
+use millrace_wire::share_fetch::AcknowledgementBatch;
 use uuid::Uuid;
 
 /// The acknowledgements for one partition.

@@ -7,15 +7,15 @@ use crate::handlers::common::partitions::has_partition;
 use crate::handlers::common::rejection::{GROUP_DENIED, TOPIC_DENIED, UNKNOWN_TOPIC};
 use crate::handlers::common::response::impl_has_error;
 use crate::service::Service;
-use crate::wire::alter_share_group_offsets::{
+use millrace_coord::share::SHARE_TOPIC;
+use millrace_coord::types::GroupError;
+use millrace_meta::access::Operation;
+use millrace_types::{Offset, PartitionId};
+use millrace_wire::alter_share_group_offsets::{
     AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse, AlteredShareOffset,
     AlteredShareOffsetsTopic,
 };
-use crate::wire::{ErrorCode, Str};
-use millrace_engine::api::coord::GroupError;
-use millrace_engine::api::meta::access::Operation;
-use millrace_engine::api::share::SHARE_TOPIC;
-use millrace_engine::types::{Offset, PartitionId};
+use millrace_wire::{ErrorCode, Str};
 use uuid::Uuid;
 
 impl_has_error!(AlterShareGroupOffsetsResponse: error_code, responses.partitions.error_code);

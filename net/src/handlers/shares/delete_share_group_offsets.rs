@@ -5,14 +5,14 @@ use crate::errors;
 use crate::handlers::common::rejection::{GROUP_DENIED, TOPIC_DENIED};
 use crate::handlers::common::response::impl_has_error;
 use crate::service::Service;
-use crate::wire::delete_share_group_offsets::{
+use millrace_coord::share::types::ShareError;
+use millrace_coord::types::GroupError;
+use millrace_meta::access::Operation;
+use millrace_types::TopicId;
+use millrace_wire::delete_share_group_offsets::{
     DeleteShareGroupOffsetsRequest, DeleteShareGroupOffsetsResponse, DeletedShareOffsetsTopic,
 };
-use crate::wire::{ErrorCode, Str};
-use millrace_engine::api::coord::GroupError;
-use millrace_engine::api::meta::access::Operation;
-use millrace_engine::api::share::ShareError;
-use millrace_engine::types::TopicId;
+use millrace_wire::{ErrorCode, Str};
 use uuid::Uuid;
 
 impl_has_error!(DeleteShareGroupOffsetsResponse: error_code, responses.error_code);

@@ -7,13 +7,13 @@ use crate::handlers::common::items::for_each;
 use crate::handlers::common::rejection::{GROUP_DENIED, TOPIC_DENIED};
 use crate::handlers::common::response::impl_has_error;
 use crate::service::Service;
-use crate::wire::describe_share_group_offsets::{
+use millrace_coord::share::types::{ShareError, ShareOffset};
+use millrace_meta::access::Operation;
+use millrace_wire::describe_share_group_offsets::{
     DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse, DescribedShareOffset,
     DescribedShareOffsetsGroup, DescribedShareOffsetsTopic, ShareOffsetsGroup,
 };
-use crate::wire::{ErrorCode, Str};
-use millrace_engine::api::meta::access::Operation;
-use millrace_engine::api::share::{ShareError, ShareOffset};
+use millrace_wire::{ErrorCode, Str};
 use std::collections::HashSet;
 use uuid::Uuid;
 
@@ -81,7 +81,7 @@ async fn describe(
             };
         }
     };
-    let topic = |(id, name, partitions): (millrace_engine::types::TopicId, String, Vec<_>)| {
+    let topic = |(id, name, partitions): (millrace_types::TopicId, String, Vec<_>)| {
         DescribedShareOffsetsTopic {
             topic_name: name.into(),
             topic_id: Uuid::from_bytes(id.0),

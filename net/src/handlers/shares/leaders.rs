@@ -2,9 +2,9 @@
 
 use crate::handlers::common::leaders::{Leader, Leaders};
 use crate::service::Service;
-use crate::wire::ErrorCode;
-use crate::wire::share_fetch::{ShareLeader, ShareNodeEndpoint};
-use millrace_engine::types::TopicId;
+use millrace_types::TopicId;
+use millrace_wire::ErrorCode;
+use millrace_wire::share_fetch::{ShareLeader, ShareNodeEndpoint};
 use uuid::Uuid;
 
 /// Fills in the current leader of each partition, and returns the leaders' endpoints.

@@ -6,13 +6,13 @@ use crate::client_context::ClientContext;
 use crate::handlers::common::response::impl_has_error;
 use crate::service::Service;
 use crate::sessions::share::{EPOCH_CLOSE, EPOCH_OPEN, advance, member};
-use crate::wire::share_acknowledge::{
+use millrace_coord::share::types::ShareStep;
+use millrace_meta::access::Operation;
+use millrace_wire::share_acknowledge::{
     ShareAcknowledgeRequest, ShareAcknowledgeResponse, ShareAcknowledgedPartition,
     ShareAcknowledgedTopic,
 };
-use crate::wire::{ErrorCode, Str};
-use millrace_engine::api::meta::access::Operation;
-use millrace_engine::api::share::ShareStep;
+use millrace_wire::{ErrorCode, Str};
 
 impl_has_error!(ShareAcknowledgeResponse: error_code, responses.partitions.error_code);
 

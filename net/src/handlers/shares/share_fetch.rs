@@ -8,16 +8,16 @@ use crate::handlers::common::authorized_topics::AuthorizedTopics;
 use crate::handlers::common::response::impl_has_error;
 use crate::service::Service;
 use crate::sessions::share::{EPOCH_CLOSE, EPOCH_OPEN, advance, member};
-use crate::wire::share_fetch::{
+use bytes::Bytes;
+use millrace_coord::share::types::{ShareFetchParams, ShareFetched, ShareMember, ShareStep};
+use millrace_meta::access::Operation;
+use millrace_rt as rt;
+use millrace_types::{PartitionId, TopicId};
+use millrace_wire::share_fetch::{
     AcquiredRecords, ShareFetchRequest, ShareFetchResponse, ShareFetchTopic, ShareFetchableTopic,
     SharePartitionData,
 };
-use crate::wire::{ErrorCode, Records, Str};
-use bytes::Bytes;
-use millrace_engine::api::meta::access::Operation;
-use millrace_engine::api::share::{ShareFetchParams, ShareFetched, ShareMember, ShareStep};
-use millrace_engine::rt;
-use millrace_engine::types::{PartitionId, TopicId};
+use millrace_wire::{ErrorCode, Records, Str};
 use std::collections::BTreeMap;
 use std::mem;
 use std::time::Duration;

@@ -6,13 +6,13 @@ use crate::handlers::common::group_access::{GroupDescription, describe_authorize
 use crate::handlers::common::rejection::Rejection;
 use crate::handlers::common::response::impl_has_error;
 use crate::service::Service;
-use crate::wire::Str;
-use crate::wire::share_group_describe::{
+use millrace_coord::share::types::{Partitions, ShareError};
+use millrace_meta::Image;
+use millrace_wire::Str;
+use millrace_wire::share_group_describe::{
     DescribedShareAssignment, DescribedShareGroup, DescribedShareMember, DescribedShareTopic,
     ShareGroupDescribeRequest, ShareGroupDescribeResponse,
 };
-use millrace_engine::api::Image;
-use millrace_engine::api::share::{self, Partitions, ShareError};
 use uuid::Uuid;
 
 /// The only assignor, by Kafka's name.
@@ -63,7 +63,7 @@ impl GroupDescription for DescribedShareGroup {
 fn respond(
     image: &Image,
     group_id: Str,
-    described: Result<share::DescribedShareGroup, ShareError>,
+    described: Result<millrace_coord::share::types::DescribedShareGroup, ShareError>,
 ) -> DescribedShareGroup {
     // A deleted topic has no name any more.
     let topics = |assigned: Partitions| {
@@ -76,17 +76,18 @@ fn respond(
         });
         known.collect()
     };
-    let member = |member: share::DescribedShareMember| DescribedShareMember {
-        member_id: member.member.into(),
-        rack_id: member.rack.map(Str::from),
-        member_epoch: member.epoch,
-        client_id: member.client_id.into(),
-        client_host: member.client_host.into(),
-        subscribed_topic_names: member.topics.into_iter().map(Str::from).collect(),
-        assignment: DescribedShareAssignment {
-            topic_partitions: topics(member.assignment),
-        },
-    };
+    let member =
+        |member: millrace_coord::share::types::DescribedShareMember| DescribedShareMember {
+            member_id: member.member.into(),
+            rack_id: member.rack.map(Str::from),
+            member_epoch: member.epoch,
+            client_id: member.client_id.into(),
+            client_host: member.client_host.into(),
+            subscribed_topic_names: member.topics.into_iter().map(Str::from).collect(),
+            assignment: DescribedShareAssignment {
+                topic_partitions: topics(member.assignment),
+            },
+        };
     match described {
         Ok(known) => DescribedShareGroup {
             group_id,

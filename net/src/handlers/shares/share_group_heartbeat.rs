@@ -7,13 +7,14 @@ use crate::handlers::common::coordinator_topics::ensure_topic;
 use crate::handlers::common::group_access::authorize_heartbeat;
 use crate::handlers::common::response::impl_has_error;
 use crate::service::Service;
-use crate::wire::share_group_heartbeat::{
+use millrace_coord::share::SHARE_TOPIC;
+use millrace_coord::share::types::{
+    Partitions, ShareError, ShareHeartbeat, ShareHeartbeatResponse,
+};
+use millrace_wire::share_group_heartbeat::{
     ShareAssignment, ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse, ShareTopicPartitions,
 };
-use crate::wire::{ErrorCode, Str};
-use millrace_engine::api::share::{
-    Partitions, SHARE_TOPIC, ShareError, ShareHeartbeat, ShareHeartbeatResponse,
-};
+use millrace_wire::{ErrorCode, Str};
 use uuid::Uuid;
 
 impl_has_error!(ShareGroupHeartbeatResponse: error_code);

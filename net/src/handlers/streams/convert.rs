@@ -2,9 +2,9 @@
 
 use crate::errors;
 use crate::handlers::common::rejection::Rejection;
-use crate::wire::Str;
-use crate::wire::streams_group_heartbeat::{self as wire, KeyValue, TaskIds};
-use millrace_engine::api::coord::streams::{Endpoint, Role, StreamsError, Tasks};
+use millrace_coord::streams::{Endpoint, Role, StreamsError, Tasks};
+use millrace_wire::Str;
+use millrace_wire::streams_group_heartbeat::{self as wire, KeyValue, TaskIds};
 use std::collections::BTreeMap;
 
 impl From<StreamsError> for Rejection {

@@ -6,9 +6,9 @@ use crate::handlers::changes::Changes;
 use crate::handlers::common::change::{NewTopic, create_topic};
 use crate::handlers::common::items::for_each;
 use crate::service::Service;
-use crate::wire::{ApiKey, ErrorCode};
-use millrace_engine::api::coord::streams::{InternalTopic, StreamsHeartbeatResponse};
-use millrace_engine::api::meta::access::Operation;
+use millrace_coord::streams::{InternalTopic, StreamsHeartbeatResponse};
+use millrace_meta::access::Operation;
+use millrace_wire::{ApiKey, ErrorCode};
 
 /// The topics that a status names as denied.
 const NAMES_MAX: usize = 3;

@@ -6,18 +6,18 @@ use crate::handlers::common::group_access::{GroupDescription, describe_authorize
 use crate::handlers::common::rejection::Rejection;
 use crate::handlers::common::response::impl_has_error;
 use crate::service::Service;
-use crate::wire::streams_group_describe::{
-    Assignment, DescribedGroup, Member, StreamsGroupDescribeRequest, StreamsGroupDescribeResponse,
-    Subtopology, Topology,
-};
-use crate::wire::streams_group_heartbeat::{TaskOffset, TopicInfo};
-use crate::wire::{ErrorCode, Str};
-use millrace_engine::api::coord::GroupError;
-use millrace_engine::api::coord::streams::{
+use millrace_coord::streams::{
     self, DescribedStreamsGroup, DescribedStreamsMember, InternalTopic, Role, StreamsError,
     TaskOffsets, Tasks,
 };
-use millrace_engine::types::limits::GROUP_TEXT_BYTES_MAX;
+use millrace_coord::types::GroupError;
+use millrace_types::limits::GROUP_TEXT_BYTES_MAX;
+use millrace_wire::streams_group_describe::{
+    Assignment, DescribedGroup, Member, StreamsGroupDescribeRequest, StreamsGroupDescribeResponse,
+    Subtopology, Topology,
+};
+use millrace_wire::streams_group_heartbeat::{TaskOffset, TopicInfo};
+use millrace_wire::{ErrorCode, Str};
 use std::collections::BTreeMap;
 
 /// The status of a topology description that was requested, as in a Kafka without a plugin for them.

@@ -8,19 +8,17 @@ use crate::handlers::common::caller::Caller;
 use crate::handlers::common::rejection::{METADATA_TOPIC, Rejection};
 use crate::handlers::common::response::impl_has_error;
 use crate::service::Service;
-use crate::wire::Str;
-use crate::wire::streams_group_heartbeat::{
-    self as wire, StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse,
-};
-use millrace_engine::api::Limit;
-use millrace_engine::api::coord::streams::{
+use millrace_coord::streams::{
     CopartitionIndexes, Endpoint, InternalTopic, Role, StatusCode, StreamsError, StreamsHeartbeat,
     StreamsHeartbeatResponse, Subtopology, TaskKey, TaskOffsets, Topology,
 };
-use millrace_engine::api::meta::access::Operation;
-use millrace_engine::api::meta::names;
-use millrace_engine::types::limits::{
-    GROUP_TEXT_BYTES_MAX, STREAMS_TASKS_MAX, STREAMS_TOPOLOGY_BYTES_MAX,
+use millrace_engine::api::Limit;
+use millrace_meta::access::Operation;
+use millrace_meta::names;
+use millrace_types::limits::{GROUP_TEXT_BYTES_MAX, STREAMS_TASKS_MAX, STREAMS_TOPOLOGY_BYTES_MAX};
+use millrace_wire::Str;
+use millrace_wire::streams_group_heartbeat::{
+    self as wire, StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse,
 };
 
 /// Older clients fail on the status MISSING_CLIENT_TAGS.

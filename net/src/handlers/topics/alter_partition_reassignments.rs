@@ -8,14 +8,14 @@ use crate::handlers::common::change::{change_metadata, wait_for_image};
 use crate::handlers::common::rejection::Rejection;
 use crate::handlers::common::response::impl_has_error;
 use crate::service::Service;
-use crate::wire::ErrorCode;
-use crate::wire::alter_partition_reassignments::{
+use millrace_meta::reassignment::{self, ReassignmentRequest};
+use millrace_meta::{Command, FeatureLevel, Image, MetaError};
+use millrace_types::PartitionId;
+use millrace_wire::ErrorCode;
+use millrace_wire::alter_partition_reassignments::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, ReassignablePartition,
     ReassignablePartitionResponse, ReassignableTopicResponse,
 };
-use millrace_engine::api::meta::reassignment::{self, ReassignmentRequest};
-use millrace_engine::api::meta::{Command, FeatureLevel, Image, MetaError};
-use millrace_engine::types::PartitionId;
 use std::time::Duration;
 
 /// The most partitions in one metadata command.

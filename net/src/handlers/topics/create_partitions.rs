@@ -6,13 +6,13 @@ use crate::handlers::common::items::{for_each, occurrences};
 use crate::handlers::common::rejection::Rejection;
 use crate::handlers::common::response::impl_has_error;
 use crate::service::Service;
-use crate::wire::ErrorCode;
-use crate::wire::create_partitions::{
+use millrace_meta::Command;
+use millrace_meta::access::Operation;
+use millrace_wire::ErrorCode;
+use millrace_wire::create_partitions::{
     CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsTopic,
     CreatePartitionsTopicResult,
 };
-use millrace_engine::api::meta::Command;
-use millrace_engine::api::meta::access::Operation;
 
 impl_has_error!(CreatePartitionsResponse: results.error_code);
 

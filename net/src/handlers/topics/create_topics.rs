@@ -10,13 +10,13 @@ use crate::handlers::common::items::{for_each, occurrences};
 use crate::handlers::common::rejection::{METADATA_TOPIC, Rejection};
 use crate::handlers::common::response::impl_has_error;
 use crate::service::Service;
-use crate::wire::create_topics::{
+use millrace_meta::access::{Operation, Resource};
+use millrace_meta::{MetaError, Overrides, Topic, machine};
+use millrace_wire::create_topics::{
     CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig, CreatableTopicConfigs,
     CreatableTopicResult, CreateTopicsRequest, CreateTopicsResponse,
 };
-use crate::wire::{ErrorCode, Str};
-use millrace_engine::api::meta::access::{Operation, Resource};
-use millrace_engine::api::meta::{MetaError, Overrides, Topic, machine};
+use millrace_wire::{ErrorCode, Str};
 use uuid::Uuid;
 
 /// First version that describes the created topic.
@@ -237,7 +237,7 @@ fn error_result(name: Str, rejection: Rejection) -> CreatableTopicResult {
 mod tests {
     use super::*;
     use crate::config::ListenerConfig;
-    use millrace_engine::api::meta::Image;
+    use millrace_meta::Image;
 
     /// Reads a request to a node without other brokers.
     fn new(topic: CreatableTopic) -> Result<NewTopic, Rejection> {

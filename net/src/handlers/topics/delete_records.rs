@@ -6,16 +6,16 @@ use crate::handlers::common::authorized_topics::AuthorizedTopics;
 use crate::handlers::common::partitions::for_each_owned_partition;
 use crate::handlers::common::response::impl_has_error;
 use crate::service::Service;
-use crate::wire::delete_records::{
+use millrace_meta::Topic;
+use millrace_meta::access::Operation;
+use millrace_meta::internal_topics::may_delete_records;
+use millrace_rt::{self as rt, Mono};
+use millrace_types::{Offset, PartitionId};
+use millrace_wire::delete_records::{
     DeleteRecordsPartition, DeleteRecordsPartitionResult, DeleteRecordsRequest,
     DeleteRecordsResponse, DeleteRecordsTopicResult,
 };
-use crate::wire::{ApiKey, ErrorCode};
-use millrace_engine::api::meta::Topic;
-use millrace_engine::api::meta::access::Operation;
-use millrace_engine::api::meta::internal_topics::may_delete_records;
-use millrace_engine::rt::{self, Mono};
-use millrace_engine::types::{Offset, PartitionId};
+use millrace_wire::{ApiKey, ErrorCode};
 use std::time::Duration;
 
 impl_has_error!(DeleteRecordsResponse: topics.partitions.error_code);

@@ -7,13 +7,13 @@ use crate::handlers::common::items::{for_each, occurrences};
 use crate::handlers::common::rejection::Rejection;
 use crate::handlers::common::response::impl_has_error;
 use crate::service::Service;
-use crate::wire::delete_topics::{
+use millrace_meta::access::Operation;
+use millrace_meta::{Command, Image, Topic};
+use millrace_types::TopicId;
+use millrace_wire::delete_topics::{
     DeletableTopicResult, DeleteTopicState, DeleteTopicsRequest, DeleteTopicsResponse,
 };
-use crate::wire::{ErrorCode, Str};
-use millrace_engine::api::meta::access::Operation;
-use millrace_engine::api::meta::{Command, Image, Topic};
-use millrace_engine::types::TopicId;
+use millrace_wire::{ErrorCode, Str};
 use std::collections::HashSet;
 use std::sync::Arc;
 use uuid::Uuid;

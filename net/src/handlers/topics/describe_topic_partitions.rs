@@ -7,13 +7,13 @@ use crate::handlers::common::operations;
 use crate::handlers::common::rejection::Rejection;
 use crate::handlers::common::response::impl_has_error;
 use crate::service::Service;
-use crate::wire::describe_topic_partitions::{
+use millrace_meta::access::Operation;
+use millrace_meta::{PartitionMeta, Topic};
+use millrace_wire::describe_topic_partitions::{
     Cursor, DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse,
     DescribeTopicPartitionsResponsePartition, DescribeTopicPartitionsResponseTopic,
 };
-use crate::wire::{ErrorCode, Str};
-use millrace_engine::api::meta::access::Operation;
-use millrace_engine::api::meta::{PartitionMeta, Topic};
+use millrace_wire::{ErrorCode, Str};
 use std::sync::Arc;
 use uuid::Uuid;
 
@@ -188,8 +188,8 @@ mod tests {
     use super::*;
     use crate::config::ListenerConfig;
     use crate::handlers::tests::image;
-    use crate::wire::describe_topic_partitions::TopicRequest;
-    use millrace_engine::api::meta::Image;
+    use millrace_meta::Image;
+    use millrace_wire::describe_topic_partitions::TopicRequest;
 
     /// Follows the cursors to the end.
     fn all(image: &Image, names: &[&'static str], limit: i32) -> Vec<(String, i16, Vec<i32>)> {

@@ -4,13 +4,13 @@
 use crate::handlers::common::rejection::Rejection;
 use crate::handlers::common::response::HasError;
 use crate::service::Service;
-use crate::wire::elect_leaders::{
+use millrace_meta::{Image, PartitionChange, Topic};
+use millrace_types::PartitionId;
+use millrace_wire::elect_leaders::{
     ElectLeadersRequest, ElectLeadersResponse, PartitionResult, ReplicaElectionResult,
     TopicPartitions,
 };
-use crate::wire::{ErrorCode, Str};
-use millrace_engine::api::meta::{Image, PartitionChange, Topic};
-use millrace_engine::types::PartitionId;
+use millrace_wire::{ErrorCode, Str};
 
 impl HasError for ElectLeadersResponse {
     fn first_error(&self) -> Option<i16> {
@@ -255,8 +255,8 @@ fn plan_election(
 mod tests {
     use super::*;
     use crate::handlers::tests::image;
-    use millrace_engine::api::meta::{Command, PeerInfo, machine};
-    use millrace_engine::types::LeaderEpoch;
+    use millrace_meta::{Command, PeerInfo, machine};
+    use millrace_types::LeaderEpoch;
     use std::sync::Arc;
 
     #[test]

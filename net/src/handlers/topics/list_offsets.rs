@@ -7,15 +7,15 @@ use crate::handlers::common::authorized_topics::AuthorizedTopics;
 use crate::handlers::common::partitions::for_each_owned_partition;
 use crate::handlers::common::response::impl_has_error;
 use crate::service::Service;
-use crate::wire::list_offsets::{
+use millrace_meta::Topic;
+use millrace_meta::access::Operation;
+use millrace_storage::requests::{ListedOffset, OffsetSpec};
+use millrace_types::{LeaderEpoch, PartitionId};
+use millrace_wire::list_offsets::{
     ListOffsetsPartition, ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsResponse,
     ListOffsetsTopic, ListOffsetsTopicResponse,
 };
-use crate::wire::{ApiKey, ErrorCode, Str};
-use millrace_engine::api::meta::Topic;
-use millrace_engine::api::meta::access::Operation;
-use millrace_engine::api::{ListedOffset, OffsetSpec};
-use millrace_engine::types::{LeaderEpoch, PartitionId};
+use millrace_wire::{ApiKey, ErrorCode, Str};
 use std::collections::BTreeSet;
 
 const LATEST: i64 = -1;

@@ -3,12 +3,12 @@
 use crate::advertised::AdvertisedBrokers;
 use crate::handlers::common::response::impl_has_error;
 use crate::service::Service;
-use crate::wire::list_partition_reassignments::{
+use millrace_meta::Topic;
+use millrace_types::PartitionId;
+use millrace_wire::list_partition_reassignments::{
     ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse,
     OngoingPartitionReassignment, OngoingTopicReassignment,
 };
-use millrace_engine::api::meta::Topic;
-use millrace_engine::types::PartitionId;
 use std::collections::{BTreeMap, BTreeSet};
 
 impl_has_error!(ListPartitionReassignmentsResponse: error_code);

@@ -13,14 +13,14 @@ use crate::handlers::common::operations;
 use crate::handlers::common::rejection::{METADATA_TOPIC, Rejection};
 use crate::handlers::common::response::impl_has_error;
 use crate::service::Service;
-use crate::wire::metadata::{
+use millrace_meta::access::Operation;
+use millrace_meta::{Image, PartitionMeta, Topic, names};
+use millrace_types::TopicId;
+use millrace_wire::metadata::{
     MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponseBroker,
     MetadataResponsePartition, MetadataResponseTopic,
 };
-use crate::wire::{ErrorCode, Str};
-use millrace_engine::api::meta::access::Operation;
-use millrace_engine::api::meta::{Image, PartitionMeta, Topic, names};
-use millrace_engine::types::TopicId;
+use millrace_wire::{ErrorCode, Str};
 use std::collections::HashMap;
 use std::sync::Once;
 use uuid::Uuid;

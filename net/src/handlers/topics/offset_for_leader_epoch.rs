@@ -8,14 +8,14 @@ use crate::handlers::common::authorized_topics::AuthorizedTopics;
 use crate::handlers::common::partitions::for_each_owned_partition;
 use crate::handlers::common::response::impl_has_error;
 use crate::service::Service;
-use crate::wire::offset_for_leader_epoch::{
+use millrace_meta::Topic;
+use millrace_meta::access::Operation;
+use millrace_types::{LeaderEpoch, PartitionId};
+use millrace_wire::offset_for_leader_epoch::{
     EpochEndOffset, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse,
     OffsetForLeaderPartition, OffsetForLeaderTopicResult,
 };
-use crate::wire::{ApiKey, ErrorCode};
-use millrace_engine::api::meta::Topic;
-use millrace_engine::api::meta::access::Operation;
-use millrace_engine::types::{LeaderEpoch, PartitionId};
+use millrace_wire::{ApiKey, ErrorCode};
 
 impl_has_error!(OffsetForLeaderEpochResponse: topics.partitions.error_code);
 

@@ -6,12 +6,12 @@ use crate::errors;
 use crate::handlers::common::coordinator_topics::ensure_topic;
 use crate::handlers::common::response::impl_has_error;
 use crate::service::Service;
-use crate::wire::ErrorCode;
-use crate::wire::add_offsets_to_txn::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
-use millrace_engine::api::coord::GROUP_TOPIC;
-use millrace_engine::api::meta::access::Operation;
-use millrace_engine::api::txn::{Producer, TxnProducer};
-use millrace_engine::types::ProducerEpoch;
+use millrace_coord::GROUP_TOPIC;
+use millrace_coord::txn::types::{Producer, TxnProducer};
+use millrace_meta::access::Operation;
+use millrace_types::ProducerEpoch;
+use millrace_wire::ErrorCode;
+use millrace_wire::add_offsets_to_txn::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
 
 /// First version that knows PRODUCER_FENCED.
 const FENCED_VERSION_MIN: i16 = 2;

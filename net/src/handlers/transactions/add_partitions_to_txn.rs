@@ -8,16 +8,16 @@ use crate::handlers::common::items::for_each;
 use crate::handlers::common::partitions::has_partition;
 use crate::handlers::common::response::impl_has_error;
 use crate::service::Service;
-use crate::wire::ErrorCode;
-use crate::wire::add_partitions_to_txn::{
+use millrace_coord::txn::types::{AddPartitions, Producer, TopicPartitions, TxnError, TxnProducer};
+use millrace_meta::Image;
+use millrace_meta::access::Operation;
+use millrace_types::ProducerEpoch;
+use millrace_wire::ErrorCode;
+use millrace_wire::add_partitions_to_txn::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnRequest, AddPartitionsToTxnResponse,
     AddPartitionsToTxnResult, AddPartitionsToTxnTopic, AddPartitionsToTxnTopicResult,
     AddPartitionsToTxnTransaction,
 };
-use millrace_engine::api::meta::Image;
-use millrace_engine::api::meta::access::Operation;
-use millrace_engine::api::txn::{AddPartitions, Producer, TopicPartitions, TxnError, TxnProducer};
-use millrace_engine::types::ProducerEpoch;
 
 /// First version with several transactions.
 const BATCH_VERSION_MIN: i16 = 4;

@@ -8,15 +8,15 @@ use crate::handlers::common::partitions::for_each_partition;
 use crate::handlers::common::rejection::{TOPIC_DENIED, UNKNOWN_TOPIC};
 use crate::handlers::common::response::impl_has_error;
 use crate::service::Service;
-use crate::wire::describe_producers::{
+use millrace_meta::Topic;
+use millrace_meta::access::Operation;
+use millrace_storage::requests::ActiveProducer;
+use millrace_types::{Offset, PartitionId};
+use millrace_wire::describe_producers::{
     DescribeProducersRequest, DescribeProducersResponse, PartitionResponse, ProducerState,
     TopicResponse,
 };
-use crate::wire::{ErrorCode, Str};
-use millrace_engine::api::ActiveProducer;
-use millrace_engine::api::meta::Topic;
-use millrace_engine::api::meta::access::Operation;
-use millrace_engine::types::{Offset, PartitionId};
+use millrace_wire::{ErrorCode, Str};
 use std::collections::BTreeSet;
 
 impl_has_error!(DescribeProducersResponse: topics.partitions.error_code);

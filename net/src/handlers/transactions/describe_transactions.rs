@@ -5,13 +5,13 @@ use crate::errors;
 use crate::handlers::common::items::{deduplicate, for_each};
 use crate::handlers::common::response::impl_has_error;
 use crate::service::Service;
-use crate::wire::describe_transactions::{
+use millrace_coord::txn::types::{DescribedTxn, TxnError};
+use millrace_meta::access::Operation;
+use millrace_wire::describe_transactions::{
     DescribeTransactionsRequest, DescribeTransactionsResponse, DescribedTransaction,
     DescribedTransactionTopic,
 };
-use crate::wire::{ErrorCode, Str};
-use millrace_engine::api::meta::access::Operation;
-use millrace_engine::api::txn::{DescribedTxn, TxnError};
+use millrace_wire::{ErrorCode, Str};
 
 impl_has_error!(DescribeTransactionsResponse: transaction_states.error_code);
 

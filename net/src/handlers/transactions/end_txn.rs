@@ -5,11 +5,11 @@ use crate::client_context::ClientContext;
 use crate::errors;
 use crate::handlers::common::response::impl_has_error;
 use crate::service::Service;
-use crate::wire::ErrorCode;
-use crate::wire::end_txn::{EndTxnRequest, EndTxnResponse};
-use millrace_engine::api::meta::access::Operation;
-use millrace_engine::api::txn::{EndTxn, Producer, TxnProducer};
-use millrace_engine::types::ProducerEpoch;
+use millrace_coord::txn::types::{EndTxn, Producer, TxnProducer};
+use millrace_meta::access::Operation;
+use millrace_types::ProducerEpoch;
+use millrace_wire::ErrorCode;
+use millrace_wire::end_txn::{EndTxnRequest, EndTxnResponse};
 
 /// First version that knows PRODUCER_FENCED.
 const FENCED_VERSION_MIN: i16 = 2;

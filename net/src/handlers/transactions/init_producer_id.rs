@@ -5,12 +5,12 @@ use crate::client_context::ClientContext;
 use crate::errors;
 use crate::handlers::common::response::impl_has_error;
 use crate::service::Service;
-use crate::wire::ErrorCode;
-use crate::wire::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
-use millrace_engine::api::meta::MetaError;
-use millrace_engine::api::meta::access::Operation;
-use millrace_engine::api::txn::{InitProducer, Producer};
-use millrace_engine::types::ProducerEpoch;
+use millrace_coord::txn::types::{InitProducer, Producer};
+use millrace_meta::MetaError;
+use millrace_meta::access::Operation;
+use millrace_types::ProducerEpoch;
+use millrace_wire::ErrorCode;
+use millrace_wire::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
 
 /// First version that knows PRODUCER_FENCED.
 const FENCED_VERSION_MIN: i16 = 4;

@@ -4,14 +4,14 @@ use crate::client_context::ClientContext;
 use crate::errors;
 use crate::handlers::common::response::impl_has_error;
 use crate::service::Service;
-use crate::wire::list_transactions::{
+use millrace_coord::pattern::Pattern;
+use millrace_coord::txn::types::{ListedTxn, TxnError, TxnState};
+use millrace_meta::access::{Operation, Resource};
+use millrace_rt as rt;
+use millrace_wire::list_transactions::{
     ListTransactionsRequest, ListTransactionsResponse, ListedTransaction,
 };
-use crate::wire::{ErrorCode, Str};
-use millrace_engine::api::coord::Pattern;
-use millrace_engine::api::meta::access::{Operation, Resource};
-use millrace_engine::api::txn::{ListedTxn, TxnError, TxnState};
-use millrace_engine::rt;
+use millrace_wire::{ErrorCode, Str};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

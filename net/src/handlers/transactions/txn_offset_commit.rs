@@ -9,16 +9,16 @@ use crate::handlers::common::offsets::{
 };
 use crate::handlers::common::response::impl_has_error;
 use crate::service::Service;
-use crate::wire::ErrorCode;
-use crate::wire::txn_offset_commit::{
+use millrace_coord::txn::types::{Membership, Producer, TxnError, TxnProducer};
+use millrace_coord::types::{CommitInTxn, CommitOffsets, GroupError, GroupMemberIdentity};
+use millrace_meta::Image;
+use millrace_meta::access::Operation;
+use millrace_types::ProducerEpoch;
+use millrace_wire::ErrorCode;
+use millrace_wire::txn_offset_commit::{
     TxnOffsetCommitRequest, TxnOffsetCommitResponse, TxnOffsetCommitResponsePartition,
     TxnOffsetCommitResponseTopic,
 };
-use millrace_engine::api::coord::{CommitInTxn, CommitOffsets, GroupError, GroupMemberIdentity};
-use millrace_engine::api::meta::Image;
-use millrace_engine::api::meta::access::Operation;
-use millrace_engine::api::txn::{Membership, Producer, TxnError, TxnProducer};
-use millrace_engine::types::ProducerEpoch;
 
 /// First version that knows TRANSACTION_ABORTABLE.
 const ABORTABLE_VERSION_MIN: i16 = 4;
@@ -170,7 +170,7 @@ mod tests {
     use super::*;
     use crate::handlers::tests::image;
     use crate::send_buffer::SendBuffer;
-    use crate::wire::txn_offset_commit::{
+    use millrace_wire::txn_offset_commit::{
         TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
     };
     use uuid::Uuid;

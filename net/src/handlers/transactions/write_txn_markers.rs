@@ -7,15 +7,15 @@ use crate::handlers::common::items::for_each;
 use crate::handlers::common::partitions::{for_each_partition, has_partition};
 use crate::handlers::common::response::impl_has_error;
 use crate::service::Service;
-use crate::wire::ErrorCode;
-use crate::wire::write_txn_markers::{
+use millrace_meta::Topic;
+use millrace_meta::access::Operation;
+use millrace_storage::requests::TxnMarker;
+use millrace_types::{PartitionId, ProducerEpoch};
+use millrace_wire::ErrorCode;
+use millrace_wire::write_txn_markers::{
     WritableTxnMarker, WritableTxnMarkerPartitionResult, WritableTxnMarkerResult,
     WritableTxnMarkerTopicResult, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
 };
-use millrace_engine::api::TxnMarker;
-use millrace_engine::api::meta::Topic;
-use millrace_engine::api::meta::access::Operation;
-use millrace_engine::types::{PartitionId, ProducerEpoch};
 
 impl_has_error!(WriteTxnMarkersResponse: markers.topics.partitions.error_code);
 

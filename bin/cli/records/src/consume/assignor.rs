@@ -1,8 +1,8 @@
 //! The subscriptions and assignments of the classic consumer protocol, and Kafka's `range` and `roundrobin` assignors.
 
 use bytes::Bytes;
-use millrace_net::client::assignment::Assignment;
-use millrace_net::wire::{Reader, WireError, Writer};
+use millrace_client::assignment::Assignment;
+use millrace_wire::{Reader, WireError, Writer};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Preferred, because it also spreads topics of one partition.

@@ -3,23 +3,21 @@
 //! Unlike the load generator's `ClassicMembership`, it shares a group with other clients, whatever topics they subscribe to.
 
 use super::assignor::{self, PartitionCounts, RANGE, ROUND_ROBIN, Subscription};
+use millrace_client::assignment::{self, Assignment, CONSUMER};
+use millrace_client::dial::Timeouts;
+use millrace_client::groups::Coordinator;
+use millrace_client::{ClientError, Cluster};
 use millrace_common::command::{coordinators, interrupt};
 use millrace_common::failure::Failure;
 use millrace_common::position::PartitionOffsets;
-use millrace_net::client::assignment::{self, Assignment, CONSUMER};
-use millrace_net::client::groups::Coordinator;
-use millrace_net::client::{ClientError, Cluster};
-use millrace_net::dial::Timeouts;
-use millrace_net::wire::heartbeat::HeartbeatRequest;
-use millrace_net::wire::join_group::{
-    JoinGroupRequest, JoinGroupRequestProtocol, JoinGroupResponse,
-};
-use millrace_net::wire::leave_group::{LeaveGroupRequest, MemberIdentity};
-use millrace_net::wire::offset_commit::{
+use millrace_wire::heartbeat::HeartbeatRequest;
+use millrace_wire::join_group::{JoinGroupRequest, JoinGroupRequestProtocol, JoinGroupResponse};
+use millrace_wire::leave_group::{LeaveGroupRequest, MemberIdentity};
+use millrace_wire::offset_commit::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
-use millrace_net::wire::sync_group::{SyncGroupRequest, SyncGroupRequestAssignment};
-use millrace_net::wire::{ErrorCode, Request, Str};
+use millrace_wire::sync_group::{SyncGroupRequest, SyncGroupRequestAssignment};
+use millrace_wire::{ErrorCode, Request, Str};
 use std::collections::BTreeMap;
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::{Duration, Instant};

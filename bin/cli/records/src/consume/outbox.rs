@@ -4,7 +4,7 @@
 //! share the pipe or terminal, so this polls first and then writes no more than a writable pipe is sure to accept.
 
 use millrace_formats::record::Format;
-use millrace_net::wire::record::Record;
+use millrace_wire::record::Record;
 use std::collections::VecDeque;
 use std::fs::File;
 use std::io::{self, Write};

@@ -3,9 +3,9 @@
 use super::Row;
 use super::text_input::{TextInput, at_line, count_lines, utf8};
 use millrace_common::failure::Failure;
-use millrace_common::user_input::visible;
 use millrace_formats::escapes::unescape;
 use millrace_formats::record::CSV_EXPORT_COLUMNS;
+use millrace_plumbing::text::visible;
 use std::collections::BTreeSet;
 use std::io::Read;
 

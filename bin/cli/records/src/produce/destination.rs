@@ -2,8 +2,8 @@
 
 use super::{Args, Entry};
 use crate::expiry::{Expiry, visible_configs};
+use millrace_client::Cluster;
 use millrace_common::failure::Failure;
-use millrace_net::client::Cluster;
 
 /// The extremes of some records. If the topic takes those, it takes all.
 #[derive(Default)]

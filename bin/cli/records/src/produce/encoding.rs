@@ -7,7 +7,7 @@ use crate::schemas::Registry;
 use bytes::Bytes;
 use millrace_common::command::bootstrap::Bootstrap;
 use millrace_common::failure::Failure;
-use millrace_engine::records::schema_tags::RecordPart;
+use millrace_records::schema_tags::RecordPart;
 use millrace_registry::codec::{Codec, Notation};
 
 const HEADING: &str = "Schemas";

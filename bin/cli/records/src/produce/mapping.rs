@@ -11,9 +11,9 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use millrace_common::failure::Failure;
-use millrace_common::user_input::visible;
-use millrace_net::wire::record::Header;
+use millrace_plumbing::text::visible;
 use millrace_registry::codec::Notation;
+use millrace_wire::record::Header;
 
 pub const HEADING: &str = "JSON and CSV input";
 const ENVELOPE_FIELDS: [&str; 9] = [

@@ -1,11 +1,11 @@
 //! Derives the status of a cluster from observations. The serialized form of [`Status`] is the output of `--json`.
 
 use super::backlog::{Backlog, Lag};
+use millrace_client::cluster::{PartitionMetadata, TopicMetadata};
 use millrace_client_manage::status::{ClusterObservations, NodeContact, ObservedNode};
 use millrace_common::node_warnings;
-use millrace_common::units::ByteSize;
 use millrace_engine::api::NodeReport;
-use millrace_net::client::cluster::{PartitionMetadata, TopicMetadata};
+use millrace_plumbing::byte_size::ByteSize;
 use serde::Serialize;
 use std::collections::BTreeMap;
 

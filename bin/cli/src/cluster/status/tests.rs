@@ -2,13 +2,13 @@
 
 use super::assessment::{Health, assess};
 use super::text;
+use millrace_client::cluster::{PartitionMetadata, TopicMetadata};
+use millrace_client::description::QuorumInfo;
 use millrace_client_manage::status::{
     ClusterObservations, NodeContact, ObservedNode, ReplicaSizeSamples, ReplicaSizes,
 };
-use millrace_common::units::HostPort;
 use millrace_engine::api::NodeReport;
-use millrace_net::client::cluster::{PartitionMetadata, TopicMetadata};
-use millrace_net::client::description::QuorumInfo;
+use millrace_plumbing::host_port::HostPort;
 use std::time::Duration;
 
 const MIB: u64 = 1 << 20;

@@ -4,7 +4,7 @@ use super::assessment::{FeatureLevel, Health, NodeState, QuorumStatus, Status, l
 use super::backlog::Backlog;
 use crate::group::shown;
 use crate::table::table;
-use millrace_common::units::ByteSize;
+use millrace_plumbing::byte_size::ByteSize;
 use std::io::{self, Write};
 
 /// `--json` lists all.

@@ -5,9 +5,10 @@ use crate::config::Settings;
 use crate::failure::Failure;
 use crate::host::ports::host_name;
 use crate::listener::{self, NamedAddress};
-use crate::units::{HostPort, is_everywhere};
-use crate::user_input::visible;
-use millrace_engine::api::meta::Overrides;
+use crate::units::is_everywhere;
+use millrace_meta::Overrides;
+use millrace_plumbing::host_port::HostPort;
+use millrace_plumbing::text::visible;
 
 const DEFAULT_PORT: u16 = 9092;
 /// A published port cannot reach a loopback listener.

@@ -24,7 +24,7 @@ use super::report::Report;
 use super::{Config, Settings};
 use crate::failure::Failure;
 use crate::units::{NameValue, NameValues};
-use millrace_engine::api::meta::Overrides;
+use millrace_meta::Overrides;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 

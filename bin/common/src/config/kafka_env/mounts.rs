@@ -3,7 +3,7 @@
 use super::read_bounded;
 use crate::config::data_dirs::{DEFAULT_DIR, may_exist};
 use crate::failure::Failure;
-use millrace_engine::api::meta::Overrides;
+use millrace_meta::Overrides;
 use millrace_plumbing::properties;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};

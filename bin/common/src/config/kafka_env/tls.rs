@@ -3,7 +3,7 @@
 use super::{KafkaEnv, Report};
 use crate::config::Config;
 use crate::failure::Failure;
-use crate::user_input::visible;
+use millrace_plumbing::text::visible;
 use std::path::PathBuf;
 
 pub(super) fn apply(

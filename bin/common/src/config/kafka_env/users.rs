@@ -7,9 +7,10 @@ use super::{KafkaEnv, Report, read_bounded, tls};
 use crate::config::Config;
 use crate::failure::Failure;
 use crate::listener::Listener;
-use crate::user_input::{decode, visible, visible_path};
-use millrace_engine::api::meta::Overrides;
-use millrace_net::jaas;
+use crate::user_input::visible_path;
+use millrace_meta::Overrides;
+use millrace_plumbing::text::{decode, visible};
+use millrace_security::jaas;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 

@@ -3,10 +3,10 @@
 use super::table::{Rule, rule_of};
 use super::{Report, read_bounded};
 use crate::failure::Failure;
-use crate::user_input::{bare, decode, visible};
-use millrace_engine::api::meta::Overrides;
-use millrace_engine::api::meta::config::{Note, check_fixed, notes};
+use millrace_meta::Overrides;
+use millrace_meta::config::{Note, check_fixed, notes};
 use millrace_plumbing::properties;
+use millrace_plumbing::text::{bare, decode, visible};
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::Path;

@@ -9,8 +9,8 @@ use millrace_formats::record::{CSV_EXPORT_COLUMNS, Json, JsonHeader};
 use millrace_http_monitor::scan::FoundRecord;
 use millrace_http_records::Decoded;
 use millrace_http_server::error::json_text;
-use millrace_net::wire::record::Record;
 use millrace_plumbing::time::time_text;
+use millrace_wire::record::Record;
 use serde::{Serialize, Serializer};
 
 /// The BOM makes spreadsheets read the file as UTF-8.

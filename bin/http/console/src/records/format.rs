@@ -1,12 +1,12 @@
 //! The formats of keys and values without a schema. Numbers are big-endian, as Kafka's serializers write them.
 
 use super::consumer_offsets;
-use millrace_engine::api::coord::GROUP_TOPIC;
-use millrace_engine::records::schema_tags::RecordPart;
+use millrace_coord::GROUP_TOPIC;
 use millrace_http_server::error::ApiResult;
 use millrace_http_server::input::Params;
-use millrace_net::wire::record::Record;
+use millrace_records::schema_tags::RecordPart;
 use millrace_schema::parse_float;
+use millrace_wire::record::Record;
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]

@@ -4,8 +4,8 @@ use crate::sim::cluster::client::TOPIC;
 use crate::sim::cluster::nodes::{Cluster, machine};
 use crate::sim::cluster::permanent_faults::delay_disk;
 use crate::sim::seeds::Rng;
-use millrace_engine::api::meta::PartitionChange;
-use millrace_engine::rt;
+use millrace_meta::PartitionChange;
+use millrace_rt as rt;
 use std::time::Duration;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

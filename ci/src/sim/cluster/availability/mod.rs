@@ -15,7 +15,7 @@ use super::simulation::ClusterOutcome;
 use crate::sim::invariants::{Check, Violation, liveness};
 use crate::sim::seeds::Rng;
 use episodes::{Episode, sleep_ms};
-use millrace_engine::rt::sim::{Between, CrashPolicy, Sim, SimConfig};
+use millrace_rt::sim::{Between, CrashPolicy, Sim, SimConfig};
 use std::rc::Rc;
 use std::time::Duration;
 use workload::Workload;

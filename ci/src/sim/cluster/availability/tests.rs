@@ -8,9 +8,9 @@ use crate::sim::cluster::nodes::{Cluster, SMALL_JOURNAL, machine};
 use crate::sim::cluster::operator_tests::fill_disk;
 use crate::sim::cluster::permanent_faults::{OUTAGE_MAX, delay_disk};
 use crate::sim::cluster::rules::scenario::*;
-use millrace_engine::rt::sim::CrashPolicy;
-use millrace_engine::rt::{self, Class};
-use millrace_net::wire::produce::ProduceRequest;
+use millrace_rt::sim::CrashPolicy;
+use millrace_rt::{self as rt, Class};
+use millrace_wire::produce::ProduceRequest;
 use std::rc::Rc;
 use std::time::Duration;
 

@@ -7,8 +7,8 @@ use super::{NODES_MIN, Run};
 use crate::sim::cluster::admin;
 use crate::sim::cluster::nodes::CONVERGENCE_TIMEOUT;
 use crate::sim::invariants::{Check, liveness};
-use millrace_engine::api::meta::QuorumRole;
-use millrace_engine::rt;
+use millrace_meta::QuorumRole;
+use millrace_rt as rt;
 use std::collections::BTreeSet;
 use std::time::Duration;
 

@@ -2,8 +2,8 @@
 //!
 //! Every record is a batch of its own, and its value begins and ends with a label: a marker, the topic and the record's ID.
 
-use millrace_engine::records::BatchHeader;
-use millrace_engine::rt::sim::SimDisk;
+use millrace_records::BatchHeader;
+use millrace_rt::sim::SimDisk;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::BufRead;
 use std::ops::{Range, RangeInclusive};

@@ -8,7 +8,7 @@ use crate::sim::cluster::nodes::machine;
 use crate::sim::cluster::tiering;
 use crate::sim::invariants::{Check, Violation};
 use millrace_engine::api::ClusterRequest;
-use millrace_engine::api::meta::operations::BalancerSettings;
+use millrace_meta::operations::BalancerSettings;
 use std::time::Duration;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

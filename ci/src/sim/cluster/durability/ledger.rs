@@ -2,7 +2,7 @@
 
 use super::copies::RecordId;
 use crate::sim::invariants::{Check, Violation};
-use millrace_engine::rt::Mono;
+use millrace_rt::Mono;
 use std::collections::BTreeMap;
 
 pub const KEEPS_A_COPY: &str = "a committed record keeps an intact copy";

@@ -6,9 +6,9 @@ use super::ledger::{Entry, Stage};
 use super::workload::Topic;
 use crate::sim::cluster::nodes::{CONVERGENCE_TIMEOUT, machine};
 use crate::sim::invariants::{Check, Violation, liveness};
-use millrace_engine::api::meta::QuorumRole;
-use millrace_engine::rt::sim::CrashPolicy;
-use millrace_engine::rt::{self, Class, Joined};
+use millrace_meta::QuorumRole;
+use millrace_rt::sim::CrashPolicy;
+use millrace_rt::{self as rt, Class, Joined};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

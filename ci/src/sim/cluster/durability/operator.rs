@@ -6,15 +6,14 @@ use crate::sim::cluster::admin::{self, departure};
 use crate::sim::cluster::client::Client;
 use crate::sim::cluster::nodes::machine;
 use crate::sim::invariants::{Check, Violation};
-use millrace_engine::api::meta::operations::BalancerSettings;
 use millrace_engine::api::{ClusterRequest, ClusterResponse};
-use millrace_engine::offline::recover;
-use millrace_net::wire::config_codes::{operation, resource};
-use millrace_net::wire::delete_records::{
+use millrace_meta::operations::BalancerSettings;
+use millrace_wire::config_codes::{operation, resource};
+use millrace_wire::delete_records::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
 };
-use millrace_net::wire::elect_leaders::ElectLeadersRequest;
-use millrace_net::wire::incremental_alter_configs::{
+use millrace_wire::elect_leaders::ElectLeadersRequest;
+use millrace_wire::incremental_alter_configs::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
 };
 use std::path::Path;
@@ -287,7 +286,7 @@ impl Run {
         let mut found = Vec::new();
         for node in survivors {
             let read = sim
-                .spawn_on(machine(*node), recover::read(dir))
+                .spawn_on(machine(*node), millrace_meta::offline::read(dir))
                 .outcome()
                 .await;
             found.extend(read.expect("the machine runs").map_err(failed)?);
@@ -298,7 +297,7 @@ impl Run {
         let newest = newest.ok_or_else(|| failed("no survivor has metadata"))?;
         let node = newest.node_id;
         tracing::info!(node, "run: recovering the quorum");
-        let writing = async move { recover::recover(dir, &newest).await };
+        let writing = async move { millrace_meta::quorum_recovery::recover(dir, &newest).await };
         let written = sim.spawn_on(machine(node), writing).outcome().await;
         written.expect("the machine runs").map_err(failed)?;
         Ok(node)

@@ -3,7 +3,7 @@
 use super::copies::Copies;
 use super::ledger::{KEEPS_A_COPY, Ledger, STAYS_SERVED, Stage};
 use super::workload::batch;
-use millrace_engine::rt::sim::{Sim, SimConfig};
+use millrace_rt::sim::{Sim, SimConfig};
 use std::collections::BTreeMap;
 use std::path::Path;
 

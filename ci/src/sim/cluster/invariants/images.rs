@@ -1,7 +1,7 @@
 //! Checks that metadata images are equal at the same log index.
 
 use crate::sim::invariants::{Check, Violation};
-use millrace_engine::api::meta::{Image, Topic};
+use millrace_meta::{Image, Topic};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

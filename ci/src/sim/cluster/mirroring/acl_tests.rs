@@ -7,10 +7,10 @@ use super::tests::simulate;
 use super::workload::{EVENTS, OUTPUT, TOPICS};
 use crate::sim::cluster::client::Client;
 use crate::sim::cluster::nodes::NODES;
-use millrace_engine::api::meta::Command;
-use millrace_engine::api::meta::access::{Acl, Operation, Pattern, Resource};
-use millrace_engine::mirror::MirrorSpec;
-use millrace_engine::rt::sim::CrashPolicy;
+use millrace_meta::Command;
+use millrace_meta::access::{Acl, Operation, Pattern, Resource};
+use millrace_meta::mirrors::MirrorSpec;
+use millrace_rt::sim::CrashPolicy;
 use serde_json::json;
 use std::collections::BTreeSet;
 

@@ -7,8 +7,8 @@ use super::workload::{EVENTS, OUTPUT, STATE};
 use crate::sim::cluster::client::{Client, REMOTE_WAIT_MS};
 use crate::sim::cluster::nodes::CONVERGENCE_TIMEOUT;
 use crate::sim::invariants::{Check, Violation, liveness};
-use millrace_engine::records::{BatchHeader, key_values};
-use millrace_engine::rt;
+use millrace_records::{BatchHeader, key_values};
+use millrace_rt as rt;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub const IS_A_PREFIX: &str = "a mirror has the source's batches";

@@ -6,7 +6,7 @@ use super::log::SourceLog;
 use super::operator::{self, eventually};
 use super::tests::simulate;
 use super::workload::{OUTPUT, STATE};
-use millrace_engine::api::meta::Command;
+use millrace_meta::Command;
 use serde_json::json;
 
 impl Run {

@@ -6,9 +6,9 @@ use super::workload::{DELETE_RETENTION_MS, EVENTS, STATE, TOPICS};
 use crate::sim::cluster::nodes::machine;
 use crate::sim::invariants::{Check, Violation};
 use crate::sim::seeds::Rng;
-use millrace_engine::rt::sim::CrashPolicy;
-use millrace_engine::rt::{self, Mono};
-use millrace_engine::types::TopicId;
+use millrace_rt::sim::CrashPolicy;
+use millrace_rt::{self as rt, Mono};
+use millrace_types::TopicId;
 use std::time::Duration;
 
 pub async fn sleep_ms(ms: u64) {

@@ -1,8 +1,8 @@
 //! A partition of the simulated source. It remembers everything that it has ever had, for the checks.
 
-use millrace_engine::records::{BatchHeader, DELETE_HORIZON, build, control, stamp};
-use millrace_engine::rt;
-use millrace_engine::types::{LeaderEpoch, Offset, Producer, ProducerEpoch};
+use millrace_records::{BatchHeader, DELETE_HORIZON, build, control, stamp};
+use millrace_rt as rt;
+use millrace_types::{LeaderEpoch, Offset, Producer, ProducerEpoch};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A key, and a value or a tombstone.

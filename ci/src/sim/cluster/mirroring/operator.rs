@@ -5,12 +5,12 @@ use super::source::{BROKERS, address};
 use crate::sim::cluster::nodes::{CONVERGENCE_TIMEOUT, Cluster, client_address};
 use crate::sim::invariants::{Violation, liveness};
 use crate::sim::wire::Conn;
-use millrace_engine::mirror::MirrorSpec;
 use millrace_engine::mirror::status::{
     CreationReport, MirrorStatus, MirroringStatus, PromotionReport,
 };
-use millrace_engine::rt;
-use millrace_net::wire::manage_cluster::ManageClusterRequest;
+use millrace_meta::mirrors::MirrorSpec;
+use millrace_rt as rt;
+use millrace_wire::manage_cluster::ManageClusterRequest;
 use serde_json::{Value, json};
 
 pub const MIRROR: &str = "old";

@@ -1,15 +1,15 @@
 //! A model of a source cluster, as its clients see it: brokers that fail and stall, leaders that move, and groups.
 
 use super::log::SourceLog;
-use millrace_engine::api::meta::access::Acl;
 use millrace_engine::mirror::source::{
     LogBound, MirrorSource, ResourceError, ResourceResult, SourceConnection, SourceError,
     SourceFetch, SourceFuture, SourceGroup, SourceMetadata, SourceOffset, SourcePartition,
     SourceRecords, SourceShareGroup, SourceTopic,
 };
-use millrace_engine::mirror::{SettingOrigin, SourceSetting};
-use millrace_engine::rt::{self, Mono};
-use millrace_engine::types::{LeaderEpoch, Offset, PartitionId, TopicId};
+use millrace_meta::access::Acl;
+use millrace_meta::mirrors::settings::{SettingOrigin, SourceSetting};
+use millrace_rt::{self as rt, Mono};
+use millrace_types::{LeaderEpoch, Offset, PartitionId, TopicId};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;

@@ -3,8 +3,8 @@
 use super::log::{Record, SourceLog};
 use super::source::{BROKERS, SimSource, Topic};
 use crate::sim::seeds::Rng;
-use millrace_engine::rt::{self, Mono};
-use millrace_engine::types::TopicId;
+use millrace_rt::{self as rt, Mono};
+use millrace_types::TopicId;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -16,8 +16,8 @@ use super::tiering::{self, Tier};
 use crate::sim::disks::DiskCounts;
 use crate::sim::write_through::WriteThroughMode;
 use episodes::{Episode, Episodes};
-use millrace_engine::api::meta::FeatureLevel;
-use millrace_engine::rt::sim::{Between, CrashPolicy, Sim, SimConfig};
+use millrace_meta::FeatureLevel;
+use millrace_rt::sim::{Between, CrashPolicy, Sim, SimConfig};
 use std::time::Duration;
 use workload::Cleanup;
 

@@ -4,8 +4,8 @@ use super::episodes::Episode;
 use super::run_episodes;
 use crate::sim::injected_bugs::detecting_seed;
 use crate::sim::write_through::WriteThroughMode;
-use millrace_engine::api::InjectedBug;
-use millrace_engine::api::meta::FeatureLevel;
+use millrace_base::injected_bug::InjectedBug;
+use millrace_meta::FeatureLevel;
 
 const SEEDS_MAX: u64 = 300;
 const LOST: &str = "acknowledged records survive";

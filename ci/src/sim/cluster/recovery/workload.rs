@@ -5,15 +5,15 @@ use crate::sim::cluster::client::Client;
 use crate::sim::cluster::nodes::CONVERGENCE_TIMEOUT;
 use crate::sim::invariants::{Check, Violation, liveness};
 use bytes::Bytes;
-use millrace_engine::records::BatchHeader;
-use millrace_engine::records::reader::Records;
-use millrace_engine::rt;
-use millrace_net::wire::batch::BatchBuilder;
-use millrace_net::wire::compress::Compression;
-use millrace_net::wire::delete_records::{
+use millrace_records::BatchHeader;
+use millrace_records::reader::Records;
+use millrace_rt as rt;
+use millrace_wire::batch::BatchBuilder;
+use millrace_wire::compress::Compression;
+use millrace_wire::delete_records::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
 };
-use millrace_net::wire::record::Record;
+use millrace_wire::record::Record;
 use std::collections::BTreeMap;
 use std::time::Duration;
 

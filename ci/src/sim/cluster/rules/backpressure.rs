@@ -3,8 +3,8 @@
 use super::scenario::*;
 use crate::sim::cluster::nodes::{Cluster, client_address, machine};
 use crate::sim::wire::Conn;
-use millrace_engine::rt::{self, Class};
-use millrace_engine::types::limits::PENDING_ACKS_PER_PARTITION_MAX;
+use millrace_rt::{self as rt, Class};
+use millrace_types::limits::PENDING_ACKS_PER_PARTITION_MAX;
 use std::time::Duration;
 
 /// Creates a partition 0 whose high watermark is stuck, and a healthy partition 1. Returns the leader of both.
@@ -57,7 +57,7 @@ fn pending_acknowledgements_of_a_partition_are_bounded() {
         sleep_ms(200).await;
         let result = rt::timeout(Duration::from_millis(100), produce_to(leader, (8, 0), -1)).await;
         let result = result.ok_or("one more acknowledgement was queued")?;
-        assert_eq!(result, Err(millrace_net::wire::ErrorCode::RequestTimedOut));
+        assert_eq!(result, Err(millrace_wire::ErrorCode::RequestTimedOut));
         // The rejected batch was not appended, and `acks=1` does not wait for the high watermark.
         assert_eq!(produce_to(leader, (7, 0), 1).await, Ok(2));
         Ok(())

@@ -3,7 +3,8 @@
 use super::scenario::*;
 use crate::sim::cluster::nodes::{PEER_PORT, address, machine};
 use millrace_engine::api::{Broker, ClusterConfig, EngineConfig, Mailboxes, OnFatal};
-use millrace_engine::rt::{self, sim::CrashPolicy};
+use millrace_rt as rt;
+use millrace_rt::sim::CrashPolicy;
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

@@ -3,7 +3,7 @@
 use super::{Check, Rule, operations_table, table};
 use crate::sim::injected_bugs::table::{Detector, Row, Table};
 use crate::sim::source_tree::Tree;
-use millrace_engine::api::InjectedBug;
+use millrace_base::injected_bug::InjectedBug;
 use millrace_tidy::source::SourceFile;
 use std::collections::BTreeSet;
 

@@ -2,7 +2,8 @@
 
 use super::scenario::*;
 use crate::sim::cluster::nodes::{Cluster, machine};
-use millrace_engine::rt::{self, sim::CrashPolicy};
+use millrace_rt as rt;
+use millrace_rt::sim::CrashPolicy;
 use std::time::Duration;
 
 /// Checks that another node leads partition 0 within a second.

@@ -3,9 +3,9 @@
 use super::scenario::*;
 use crate::sim::cluster::nodes::{NODES, machine};
 use crate::sim::cluster::transactions::{self, Producer, TxnOutcome};
-use millrace_engine::api::InjectedBug;
-use millrace_engine::api::coord::partition_of;
-use millrace_engine::api::txn::TXN_TOPIC;
+use millrace_base::injected_bug::InjectedBug;
+use millrace_coord::partition_of;
+use millrace_coord::txn::TXN_TOPIC;
 
 #[test]
 fn decided_transaction_ends_after_its_coordinator_was_isolated() {
@@ -36,8 +36,8 @@ fn decided_transaction_ends_after_its_coordinator_was_isolated() {
 #[test]
 fn shard_reaches_all_coordinators_of_a_node_over_one_connection() {
     use crate::sim::cluster::client::TOPIC;
-    use millrace_engine::api::txn::{self, Membership, TxnError, TxnProducer};
-    use millrace_engine::types::{PartitionId, ProducerEpoch};
+    use millrace_coord::txn::types::{Membership, TxnError, TxnProducer};
+    use millrace_types::{PartitionId, ProducerEpoch};
 
     simulate(async |cluster| {
         NODES.iter().for_each(|node| cluster.set_shards(*node, 8));
@@ -52,7 +52,7 @@ fn shard_reaches_all_coordinators_of_a_node_over_one_connection() {
             for n in 0..200 {
                 let of = TxnProducer {
                     transactional_id: format!("unknown-{n}"),
-                    producer: txn::Producer {
+                    producer: millrace_coord::txn::types::Producer {
                         id: n,
                         epoch: ProducerEpoch::FIRST,
                     },

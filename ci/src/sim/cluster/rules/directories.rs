@@ -4,8 +4,9 @@ use super::scenario::*;
 use crate::sim::cluster::client::{Client, TOPIC};
 use crate::sim::cluster::nodes::{Cluster, NODES, PEER_PORT, address, machine};
 use millrace_engine::api::resolve_node_id;
-use millrace_engine::rt::{self, sim::CrashPolicy};
-use millrace_net::wire::delete_topics::DeleteTopicsRequest;
+use millrace_rt as rt;
+use millrace_rt::sim::CrashPolicy;
+use millrace_wire::delete_topics::DeleteTopicsRequest;
 use std::path::Path;
 
 #[test]

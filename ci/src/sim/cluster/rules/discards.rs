@@ -8,12 +8,12 @@ use crate::sim::cluster::client::{Client, TOPIC};
 use crate::sim::cluster::nodes::{Cluster, NODES, machine};
 use crate::sim::cluster::operator_tests::report;
 use millrace_engine::api::ClusterRequest;
-use millrace_engine::api::meta::FeatureLevel;
-use millrace_engine::api::meta::operations::BalancerSettings;
-use millrace_engine::rt::sim::CrashPolicy;
-use millrace_engine::rt::{self, Class};
-use millrace_engine::types::{Offset, PartitionId};
-use millrace_net::wire::alter_replica_log_dirs::{
+use millrace_meta::FeatureLevel;
+use millrace_meta::operations::BalancerSettings;
+use millrace_rt::sim::CrashPolicy;
+use millrace_rt::{self as rt, Class};
+use millrace_types::{Offset, PartitionId};
+use millrace_wire::alter_replica_log_dirs::{
     AlterReplicaLogDir, AlterReplicaLogDirTopic, AlterReplicaLogDirsRequest,
 };
 use std::ops::Range;

@@ -5,15 +5,16 @@ use crate::sim::cluster::admin::{self, departure};
 use crate::sim::cluster::client::TOPIC;
 use crate::sim::cluster::nodes::{Cluster, NODES, machine};
 use millrace_engine::api::ClusterRequest;
-use millrace_engine::offline::recover;
 use std::path::Path;
 
 /// Runs `millrace cluster recover --write` on a stopped node.
 pub async fn recover_quorum(cluster: &Cluster, node: i32) {
     let recovering = cluster.sim.spawn_on(machine(node), async {
         let dir = Path::new("/data");
-        let stored = recover::read(dir).await.unwrap().unwrap();
-        recover::recover(dir, &stored).await.unwrap();
+        let stored = millrace_meta::offline::read(dir).await.unwrap().unwrap();
+        millrace_meta::quorum_recovery::recover(dir, &stored)
+            .await
+            .unwrap();
     });
     recovering.outcome().await.unwrap();
 }

@@ -3,10 +3,11 @@
 use super::scenario::*;
 use crate::sim::cluster::client::{Client, TOPIC, Tag};
 use crate::sim::cluster::nodes::{ADDRESSES, Cluster, machine};
-use millrace_engine::api::InjectedBug;
-use millrace_engine::rt::{self, Class, sim::CrashPolicy};
-use millrace_net::wire::ErrorCode;
-use millrace_net::wire::elect_leaders::ElectLeadersRequest;
+use millrace_base::injected_bug::InjectedBug;
+use millrace_rt::sim::CrashPolicy;
+use millrace_rt::{self as rt, Class};
+use millrace_wire::ErrorCode;
+use millrace_wire::elect_leaders::ElectLeadersRequest;
 use std::cell::Cell;
 use std::future::Future;
 use std::rc::Rc;

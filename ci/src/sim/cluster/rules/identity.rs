@@ -4,8 +4,9 @@ use super::scenario::{ensure, sleep_ms};
 use super::site::{Site, assert_scenario, ip, name, seeds};
 use crate::sim::cluster::nodes::{CONVERGENCE_TIMEOUT, NODES, machine};
 use crate::sim::cluster::transactions::Producer;
-use millrace_engine::api::{NodeId, PeerOptions};
-use millrace_engine::rt::{self, Class};
+use millrace_base::node_id::NodeId;
+use millrace_engine::api::PeerOptions;
+use millrace_rt::{self as rt, Class};
 use std::net::{IpAddr, Ipv6Addr};
 use std::time::Duration;
 

@@ -3,10 +3,10 @@
 use super::scenario::*;
 use crate::sim::cluster::client::TOPIC;
 use crate::sim::cluster::nodes::{ADDRESSES, Cluster, machine};
-use millrace_engine::api::InjectedBug;
-use millrace_engine::api::meta::{Command, PartitionChange};
-use millrace_engine::rt::sim::CrashPolicy;
-use millrace_net::wire::produce::ProduceRequest;
+use millrace_base::injected_bug::InjectedBug;
+use millrace_meta::{Command, PartitionChange};
+use millrace_rt::sim::CrashPolicy;
+use millrace_wire::produce::ProduceRequest;
 use std::time::Duration;
 
 /// Whether `condition` holds at some time within the next `ms`.

@@ -3,11 +3,11 @@
 use super::scenario::*;
 use crate::sim::cluster::client::{Client, TOPIC};
 use crate::sim::cluster::nodes::{Cluster, machine};
-use millrace_engine::api::InjectedBug;
-use millrace_engine::rt::sim::{CrashPolicy, Sim, SimConfig};
-use millrace_engine::rt::{self, Class};
-use millrace_net::wire::ErrorCode;
-use millrace_net::wire::fetch::{FetchPartition, FetchRequest, FetchTopic};
+use millrace_base::injected_bug::InjectedBug;
+use millrace_rt::sim::{CrashPolicy, Sim, SimConfig};
+use millrace_rt::{self as rt, Class};
+use millrace_wire::ErrorCode;
+use millrace_wire::fetch::{FetchPartition, FetchRequest, FetchTopic};
 
 /// Isolates a leader for a session timeout and an election, then writes to it.
 async fn isolate_leader(cluster: &Cluster, has_unreplicated_batch: bool) -> ScenarioResult {

@@ -3,21 +3,22 @@
 use super::scenario::*;
 use crate::sim::cluster::client::{Client, TOPIC};
 use crate::sim::cluster::nodes::{ADDRESSES, Cluster, machine};
-use millrace_engine::api::coord::{GROUP_TOPIC, partition_of};
-use millrace_engine::api::meta::{Command, Image, PartitionChange, machine as state_machine};
-use millrace_engine::api::txn::TXN_TOPIC;
-use millrace_engine::rt::{self, Class, sim::CrashPolicy};
-use millrace_net::wire::Str;
-use millrace_net::wire::config_codes::resource;
-use millrace_net::wire::delete_topics::DeleteTopicsRequest;
-use millrace_net::wire::end_txn::EndTxnRequest;
-use millrace_net::wire::find_coordinator::FindCoordinatorRequest;
-use millrace_net::wire::incremental_alter_configs::{
+use millrace_coord::txn::TXN_TOPIC;
+use millrace_coord::{GROUP_TOPIC, partition_of};
+use millrace_meta::{Command, Image, PartitionChange, machine as state_machine};
+use millrace_rt::sim::CrashPolicy;
+use millrace_rt::{self as rt, Class};
+use millrace_wire::Str;
+use millrace_wire::config_codes::resource;
+use millrace_wire::delete_topics::DeleteTopicsRequest;
+use millrace_wire::end_txn::EndTxnRequest;
+use millrace_wire::find_coordinator::FindCoordinatorRequest;
+use millrace_wire::incremental_alter_configs::{
     AlterConfigsResource, IncrementalAlterConfigsRequest,
 };
-use millrace_net::wire::init_producer_id::InitProducerIdRequest;
-use millrace_net::wire::offset_commit::{OffsetCommitRequest, OffsetCommitRequestTopic};
-use millrace_net::wire::produce::ProduceRequest;
+use millrace_wire::init_producer_id::InitProducerIdRequest;
+use millrace_wire::offset_commit::{OffsetCommitRequest, OffsetCommitRequestTopic};
+use millrace_wire::produce::ProduceRequest;
 
 fn newest_image(cluster: &Cluster) -> Image {
     let newest = cluster

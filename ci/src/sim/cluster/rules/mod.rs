@@ -37,7 +37,7 @@ mod table;
 mod unique_ids;
 mod write_caching;
 
-use millrace_engine::api::InjectedBug;
+use millrace_base::injected_bug::InjectedBug;
 
 /// A rule whose violation loses or changes acknowledged records, or stops the cluster.
 struct Rule {

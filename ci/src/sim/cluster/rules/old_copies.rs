@@ -3,9 +3,9 @@
 use super::scenario::*;
 use crate::sim::cluster::client::{Client, TOPIC};
 use crate::sim::cluster::nodes::{Cluster, NODES, machine};
-use millrace_engine::api::InjectedBug;
-use millrace_engine::rt;
-use millrace_engine::rt::sim::{CrashPolicy, NodeId};
+use millrace_base::injected_bug::InjectedBug;
+use millrace_rt as rt;
+use millrace_rt::sim::{CrashPolicy, NodeId};
 use std::time::Duration;
 
 const REMEDY: &str = "Move the file away";

@@ -4,8 +4,8 @@ use super::copies::produce_keys_of_size;
 use super::scenario::*;
 use crate::sim::cluster::client::TOPIC;
 use crate::sim::cluster::nodes::{Cluster, machine};
-use millrace_engine::rt::sim::CrashPolicy;
-use millrace_engine::types::limits::LEADER_EPOCHS_MAX;
+use millrace_rt::sim::CrashPolicy;
+use millrace_types::limits::LEADER_EPOCHS_MAX;
 use std::time::Duration;
 
 const OLD_BYTES: usize = 4_000_000;

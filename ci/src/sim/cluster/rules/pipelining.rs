@@ -4,9 +4,9 @@ use super::scenario::*;
 use crate::sim::cluster::captured_log::with_warnings;
 use crate::sim::cluster::client::{Client, TOPIC, Tag};
 use crate::sim::cluster::nodes::{ADDRESSES, CONVERGENCE_TIMEOUT, Cluster, NODES, machine};
-use millrace_engine::api::meta::FeatureLevel;
-use millrace_engine::rt::sim::{CrashPolicy, Sim, SimConfig};
-use millrace_engine::rt::{self, Class, Joined};
+use millrace_meta::FeatureLevel;
+use millrace_rt::sim::{CrashPolicy, Sim, SimConfig};
+use millrace_rt::{self as rt, Class, Joined};
 use std::pin::pin;
 use std::time::Duration;
 

@@ -4,13 +4,14 @@ use super::scenario::*;
 use crate::sim::cluster::admin::{self, departure};
 use crate::sim::cluster::client::{Client, TOPIC, Tag};
 use crate::sim::cluster::nodes::{ADDRESSES, Cluster, machine};
-use millrace_engine::api::meta::Command;
-use millrace_engine::api::meta::operations::Operation;
-use millrace_engine::api::{ClusterRequest, ClusterResponse, InjectedBug};
-use millrace_engine::offline::recover;
-use millrace_engine::rt::{self, Class, sim::CrashPolicy};
-use millrace_net::wire::ErrorCode;
-use millrace_net::wire::fetch::{FetchPartition, FetchRequest, FetchTopic};
+use millrace_base::injected_bug::InjectedBug;
+use millrace_engine::api::{ClusterRequest, ClusterResponse};
+use millrace_meta::Command;
+use millrace_meta::operations::Operation;
+use millrace_rt::sim::CrashPolicy;
+use millrace_rt::{self as rt, Class};
+use millrace_wire::ErrorCode;
+use millrace_wire::fetch::{FetchPartition, FetchRequest, FetchTopic};
 use std::path::Path;
 use std::time::Duration;
 
@@ -306,9 +307,12 @@ fn recovery_waits_for_the_surviving_replica_with_the_longest_log() {
         cluster.sim.net().heal(machine(a), machine(behind));
         let recovering = async {
             let dir = Path::new("/data");
-            recover::recover(dir, &recover::read(dir).await.unwrap().unwrap())
-                .await
-                .unwrap();
+            millrace_meta::quorum_recovery::recover(
+                dir,
+                &millrace_meta::offline::read(dir).await.unwrap().unwrap(),
+            )
+            .await
+            .unwrap();
         };
         cluster
             .sim

@@ -6,13 +6,15 @@ use super::scenario::{
 };
 use crate::sim::cluster::client;
 use crate::sim::cluster::nodes::{Cluster, NODES, machine};
-use millrace_engine::api::meta::{Command, ConfigEdit, FeatureLevel};
-use millrace_engine::api::{Broker, InjectedBug, idempotency_key_id};
-use millrace_engine::rt;
-use millrace_engine::rt::sim::{CrashPolicy, Sim, SimConfig};
+use millrace_base::injected_bug::InjectedBug;
+use millrace_engine::api::Broker;
+use millrace_meta::{Command, ConfigEdit, FeatureLevel};
 use millrace_registry::{
     self as registry, Access, Host, Outcome, Request, Result, State, Store, TOPIC,
 };
+use millrace_rt as rt;
+use millrace_rt::sim::{CrashPolicy, Sim, SimConfig};
+use millrace_storage::log::producers::idempotency_key_id;
 use serde_json::{Value, json};
 use std::cell::RefCell;
 use std::collections::BTreeMap;

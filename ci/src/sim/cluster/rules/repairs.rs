@@ -4,10 +4,10 @@ use super::scenario::*;
 use crate::sim::cluster::client::{Client, TOPIC};
 use crate::sim::cluster::nodes::{ADDRESSES, Cluster, machine};
 use crate::sim::corruption;
-use millrace_engine::api::InjectedBug;
-use millrace_engine::rt;
-use millrace_engine::rt::sim::CrashPolicy;
-use millrace_engine::types::{Offset, PartitionId};
+use millrace_base::injected_bug::InjectedBug;
+use millrace_rt as rt;
+use millrace_rt::sim::CrashPolicy;
+use millrace_types::{Offset, PartitionId};
 use std::time::Duration;
 
 fn partition_id(cluster: &Cluster) -> PartitionId {

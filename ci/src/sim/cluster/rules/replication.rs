@@ -3,8 +3,9 @@
 use super::scenario::*;
 use crate::sim::cluster::client::{Client, TOPIC};
 use crate::sim::cluster::nodes::{Cluster, machine};
-use millrace_engine::api::InjectedBug;
-use millrace_engine::rt::{self, Class, sim::CrashPolicy};
+use millrace_base::injected_bug::InjectedBug;
+use millrace_rt::sim::CrashPolicy;
+use millrace_rt::{self as rt, Class};
 use std::time::Duration;
 
 /// Writes to a partition whose follower has a slow disk.

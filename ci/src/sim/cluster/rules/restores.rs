@@ -6,8 +6,8 @@ use crate::sim::cluster::admin;
 use crate::sim::cluster::client::{Client, TOPIC};
 use crate::sim::cluster::nodes::{Cluster, NODES};
 use millrace_engine::api::ClusterRequest;
-use millrace_engine::api::meta::operations::BalancerSettings;
-use millrace_engine::rt::sim::CrashPolicy;
+use millrace_meta::operations::BalancerSettings;
+use millrace_rt::sim::CrashPolicy;
 
 /// Backs the nodes up in this order, stopped or running, and restores all. Only the last backup has the topic `late`.
 async fn restore_from_backups(cluster: &Cluster, order: &[i32], stops: bool) {

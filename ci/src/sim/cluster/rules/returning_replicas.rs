@@ -3,9 +3,9 @@
 use super::scenario::*;
 use crate::sim::cluster::client::{Client, TOPIC};
 use crate::sim::cluster::nodes::{Cluster, machine};
-use millrace_engine::api::meta::FeatureLevel;
-use millrace_engine::rt;
-use millrace_engine::rt::sim::CrashPolicy;
+use millrace_meta::FeatureLevel;
+use millrace_rt as rt;
+use millrace_rt::sim::CrashPolicy;
 
 const BACKLOG_BATCHES: i32 = 150;
 const BATCH_BYTES: usize = 200_000;

@@ -7,18 +7,18 @@ use crate::sim::cluster::nodes::{
 };
 use crate::sim::wire::Conn;
 use bytes::Bytes;
-use millrace_engine::api::InjectedBug;
-use millrace_engine::api::meta::PartitionMeta;
-use millrace_engine::rt::sim::{CrashPolicy, NodeId, Sim, SimConfig};
-use millrace_engine::rt::{self, Class, Joined};
-use millrace_net::wire::batch::BatchBuilder;
-use millrace_net::wire::compress::Compression;
-use millrace_net::wire::create_topics::{
+use millrace_base::injected_bug::InjectedBug;
+use millrace_meta::PartitionMeta;
+use millrace_rt::sim::{CrashPolicy, NodeId, Sim, SimConfig};
+use millrace_rt::{self as rt, Class, Joined};
+use millrace_wire::batch::BatchBuilder;
+use millrace_wire::compress::Compression;
+use millrace_wire::create_topics::{
     CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
 };
-use millrace_net::wire::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
-use millrace_net::wire::record::Record;
-use millrace_net::wire::{ErrorCode, Request, Str};
+use millrace_wire::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
+use millrace_wire::record::Record;
+use millrace_wire::{ErrorCode, Request, Str};
 use std::path::Path;
 use std::time::Duration;
 

@@ -6,10 +6,10 @@ use crate::sim::cluster::nodes::{
     self, CONVERGENCE_TIMEOUT, External, NODES, RunningNode, client_address, machine,
 };
 use crate::sim::corruption;
-use millrace_engine::api::meta::{Image, QuorumRole};
 use millrace_engine::api::{ClusterConfig, EngineConfig, OnFatal, PEER_PORT, PeerOptions, locate};
-use millrace_engine::rt::sim::{CrashPolicy, NodeId, Sim, SimConfig};
-use millrace_engine::rt::{self, dns};
+use millrace_meta::{Image, QuorumRole};
+use millrace_rt::sim::{CrashPolicy, NodeId, Sim, SimConfig};
+use millrace_rt::{self as rt, dns};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

@@ -2,7 +2,7 @@
 
 use super::Check::{Invariant, Simulation, Test};
 use super::Rule;
-use millrace_engine::api::InjectedBug;
+use millrace_base::injected_bug::InjectedBug;
 
 const BACKPRESSURE: &str = "ci/src/sim/cluster/rules/backpressure.rs";
 const BOOTSTRAP: &str = "ci/src/sim/cluster/rules/bootstrap.rs";

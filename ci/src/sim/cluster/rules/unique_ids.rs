@@ -3,7 +3,7 @@
 use super::registry::{call, new_store, schema};
 use super::scenario::{self, ScenarioResult, ensure};
 use crate::sim::cluster::nodes::{Cluster, NODES, machine};
-use millrace_engine::api::meta::{Command, FeatureLevel};
+use millrace_meta::{Command, FeatureLevel};
 use millrace_registry::TOPIC;
 
 /// The run at level 4 shows that the scenario does provoke the reuse of an ID.

@@ -3,9 +3,10 @@
 use super::scenario::*;
 use crate::sim::cluster::client::{Client, TOPIC};
 use crate::sim::cluster::nodes::{Cluster, NODES, machine};
-use millrace_engine::rt::{self, sim::CrashPolicy};
-use millrace_net::wire::find_coordinator::FindCoordinatorRequest;
-use millrace_net::wire::init_producer_id::InitProducerIdRequest;
+use millrace_rt as rt;
+use millrace_rt::sim::CrashPolicy;
+use millrace_wire::find_coordinator::FindCoordinatorRequest;
+use millrace_wire::init_producer_id::InitProducerIdRequest;
 use std::time::Duration;
 
 fn caching(cluster: &Cluster) -> Cluster {

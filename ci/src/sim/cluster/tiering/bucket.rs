@@ -3,10 +3,10 @@
 use crate::sim::cluster::nodes::Cluster;
 use crate::sim::objects::Objects;
 use bytes::Bytes;
-use millrace_engine::records::BatchHeader;
-use millrace_engine::tier::codec;
-use millrace_engine::tier::extent::ExtentIndex;
-use millrace_engine::tier::manifest::Entry;
+use millrace_records::BatchHeader;
+use millrace_tier::codec;
+use millrace_tier::extent::ExtentIndex;
+use millrace_tier::manifest::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 

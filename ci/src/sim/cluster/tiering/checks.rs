@@ -7,8 +7,8 @@ use super::{Tier, bucket};
 use crate::sim::cluster::client::Client;
 use crate::sim::cluster::nodes::{Cluster, machine};
 use crate::sim::invariants::{Check, Violation};
-use millrace_engine::tier::Depth;
-use millrace_engine::tier::status::TierStatus;
+use millrace_tier::Depth;
+use millrace_tier::status::TierStatus;
 
 /// The cluster's status, from any running node.
 pub async fn status(cluster: &Cluster) -> TierStatus {

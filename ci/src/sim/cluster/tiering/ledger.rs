@@ -4,9 +4,9 @@ use super::bucket::{self, Batches, Extent};
 use crate::sim::invariants::{Check, Violation};
 use crate::sim::objects::Objects;
 use bytes::Bytes;
-use millrace_engine::tier::catalog::{ROOT_KEY, Root};
-use millrace_engine::tier::codec;
-use millrace_engine::tier::manifest::{Entry, Manifest};
+use millrace_tier::catalog::{ROOT_KEY, Root};
+use millrace_tier::codec;
+use millrace_tier::manifest::{Entry, Manifest};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 

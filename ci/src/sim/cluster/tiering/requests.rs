@@ -4,11 +4,11 @@ use super::bucket::{self, Batches};
 use crate::sim::cluster::client::Client;
 use crate::sim::cluster::nodes::{CONVERGENCE_TIMEOUT, Cluster, machine};
 use crate::sim::invariants::{Violation, liveness};
-use millrace_engine::rt::{self, Joined};
-use millrace_engine::tier::Depth;
-use millrace_engine::tier::status::{RestoreOptions, RestoreReport, VerifyReport};
-use millrace_net::wire::config_codes::{operation, resource};
-use millrace_net::wire::incremental_alter_configs::{
+use millrace_rt::{self as rt, Joined};
+use millrace_tier::Depth;
+use millrace_tier::status::{RestoreOptions, RestoreReport, VerifyReport};
+use millrace_wire::config_codes::{operation, resource};
+use millrace_wire::incremental_alter_configs::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
 };
 use std::time::Duration;

@@ -1,9 +1,9 @@
 //! Reads the intact batches of a segment file without its block checksums and indexes, and finds the next one after corrupt bytes.
 
-use crate::records::BatchHeader;
-use crate::types::Offset;
-use crate::types::limits::{BATCH_BYTES_MAX, BATCH_HEADER_BYTES, BLOCK_BYTES, IO_BYTES_MAX};
-use crate::unreadable::LossyFile;
+use millrace_base::unreadable::LossyFile;
+use millrace_records::BatchHeader;
+use millrace_types::Offset;
+use millrace_types::limits::{BATCH_BYTES_MAX, BATCH_HEADER_BYTES, BLOCK_BYTES, IO_BYTES_MAX};
 use std::io;
 use std::ops::Range;
 use std::path::Path;

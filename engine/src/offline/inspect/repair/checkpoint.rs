@@ -1,29 +1,29 @@
-//! Rebuilds a lost checkpoint from the segments, the [log bounds](crate::log_bounds) and, after a crash, from the journal.
+//! Rebuilds a lost checkpoint from the segments, the [log bounds](millrace_storage::log_bounds) and, after a crash, from the journal.
 //!
 //! Replay then starts with the journal's last unbroken run of commits. That includes all commits that the lost checkpoint needed, so the
 //! segments have everything before it.
 
 use super::batches::IntactBatches;
 use super::{Repair, file_of};
-use crate::checkpoint::{Checkpoint, PartitionState, SegmentState};
-use crate::journal::entry::EntryKind;
-use crate::journal::recover::JournalScan;
-use crate::log::compact::swap::{read_pending_swaps, remove_swap_files};
-use crate::log::corruption::is_corruption;
-use crate::log::derived::{DerivedState, OpenTransactions};
-use crate::log::index::base_of_log;
-use crate::log::max_timestamp::MaxTimestamp;
-use crate::log::references::commit_rebuilder;
-use crate::log::segment::{SegmentFiles, UnsavedChecksums, base_of_file};
-use crate::log_bounds;
-use crate::manifest::Manifest;
 use crate::offline::inspect::verify::{list, name_of};
-use crate::rt;
-use crate::types::limits::BLOCK_BYTES;
-use crate::types::state_reader::StateReader;
-use crate::types::{JournalSequence, Offset, PartitionId};
-use crate::unreadable::read_file;
 use hashbrown::HashMap;
+use millrace_base::unreadable::read_file;
+use millrace_rt as rt;
+use millrace_storage::checkpoint::{Checkpoint, PartitionState, SegmentState};
+use millrace_storage::journal::entry::EntryKind;
+use millrace_storage::journal::recover::JournalScan;
+use millrace_storage::log::compact::swap::{read_pending_swaps, remove_swap_files};
+use millrace_storage::log::corruption::is_corruption;
+use millrace_storage::log::derived::{DerivedState, OpenTransactions};
+use millrace_storage::log::index::base_of_log;
+use millrace_storage::log::max_timestamp::MaxTimestamp;
+use millrace_storage::log::references::commit_rebuilder;
+use millrace_storage::log::segment::{SegmentFiles, UnsavedChecksums, base_of_file};
+use millrace_storage::log_bounds;
+use millrace_storage::manifest::Manifest;
+use millrace_types::limits::BLOCK_BYTES;
+use millrace_types::state_reader::StateReader;
+use millrace_types::{JournalSequence, Offset, PartitionId};
 use std::io;
 use std::ops::Range;
 use std::path::Path;
@@ -36,7 +36,7 @@ impl Repair<'_> {
         let (data, manifest) = (&self.dirs.data, self.manifest().await?);
         let path = Checkpoint::path(data, manifest.generation, number);
         self.evidence.copy(&path).await?;
-        let remains = match read_file(&path, crate::checkpoint::BYTES_MAX).await {
+        let remains = match read_file(&path, millrace_storage::checkpoint::BYTES_MAX).await {
             Err(error) if is_corruption(&error) => Vec::new(),
             remains => remains?,
         };

@@ -3,9 +3,9 @@
 //!
 //! A file is changed only after its backup is durable.
 
-use crate::rt::{self, DirectBuf, File, OpenOptions};
-use crate::types::limits::{BLOCK_BYTES, IO_BYTES_MAX};
-use crate::unreadable::LossyFile;
+use millrace_base::unreadable::LossyFile;
+use millrace_rt::{self as rt, DirectBuf, File, OpenOptions};
+use millrace_types::limits::{BLOCK_BYTES, IO_BYTES_MAX};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;

@@ -1,15 +1,17 @@
 //! Finds the batches in a journal that recovery has kept because it is corrupt.
 
-use crate::checkpoint::Checkpoint;
-use crate::journal::entry::{ENTRY_HEADER_BYTES, EntryHeader, EntryKind, HEADER_BYTES, entries};
-use crate::journal::losses::Losses;
-use crate::journal::recover::JournalScan;
-use crate::log::corruption::is_corruption;
 use crate::node::CORRUPT_MARKER;
-use crate::records::BatchHeader;
-use crate::types::limits::BLOCK_BYTES;
-use crate::types::{JournalSequence, Offset, PartitionId};
-use crate::unreadable::{LossyFile, read_file};
+use millrace_base::unreadable::{LossyFile, read_file};
+use millrace_records::BatchHeader;
+use millrace_storage::checkpoint::Checkpoint;
+use millrace_storage::journal::entry::{
+    ENTRY_HEADER_BYTES, EntryHeader, EntryKind, HEADER_BYTES, entries,
+};
+use millrace_storage::journal::losses::Losses;
+use millrace_storage::journal::recover::JournalScan;
+use millrace_storage::log::corruption::is_corruption;
+use millrace_types::limits::BLOCK_BYTES;
+use millrace_types::{JournalSequence, Offset, PartitionId};
 use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
@@ -167,8 +169,8 @@ fn corrected_marker(entry: &EntryHeader, batch: &[u8]) -> Option<(BatchHeader, V
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::records::{control, stamp};
-    use crate::types::{LeaderEpoch, Producer, ProducerEpoch, TopicId};
+    use millrace_records::{control, stamp};
+    use millrace_types::{LeaderEpoch, Producer, ProducerEpoch, TopicId};
 
     #[test]
     fn marker_with_one_corrupt_byte_is_restored() {

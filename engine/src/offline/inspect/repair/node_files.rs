@@ -4,16 +4,16 @@
 
 use super::RepairError;
 use super::evidence::Evidence;
-use crate::checkpoint::Checkpoint;
-use crate::log::corruption::is_corruption;
-use crate::log::directory::partition_exists;
-use crate::manifest::{DIRECTORY_FILE, DirectoryRef, JournalRef, Manifest};
-use crate::meta::Image;
-use crate::meta::offline::OfflineMetadata;
 use crate::node::{DirectoryFile, DirectoryIdentity};
 use crate::offline::inspect::Directories;
 use crate::offline::inspect::verify::{list, name_of};
-use crate::rt;
+use millrace_meta::Image;
+use millrace_meta::offline::OfflineMetadata;
+use millrace_rt as rt;
+use millrace_storage::checkpoint::Checkpoint;
+use millrace_storage::log::corruption::is_corruption;
+use millrace_storage::log::directory::partition_exists;
+use millrace_storage::manifest::{DIRECTORY_FILE, DirectoryRef, JournalRef, Manifest};
 use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};

@@ -5,27 +5,27 @@
 use super::batches::IntactBatches;
 use super::kept_journal::{KeptBatch, KeptJournal};
 use super::{Repair, file_of, find_corruption};
-use crate::checkpoint::{Checkpoint, PartitionState, SegmentState};
-use crate::log::aborted::inline_offline;
-use crate::log::compact::rewrite::SegmentBuilder;
-use crate::log::compact::swap::{
-    COMPACTED_DIR, SegmentSwap, remove_compacted_dir, remove_swap_files,
-};
-use crate::log::corruption::RepairStatus;
-use crate::log::derived::{DerivedState, OpenTransactions};
-use crate::log::directory::{METADATA_FILE, partition_metadata};
-use crate::log::epochs::EpochHistory;
-use crate::log::index::base_of_log;
-use crate::log::repair_markers;
-use crate::log::transactions::TxnSpan;
 use crate::node::{CORRUPT_MARKER, mark_corrupt_journal};
 use crate::offline::inspect::layout::is_damaged_journal;
 use crate::offline::inspect::verify::{has_other_replicas, list, name_of};
 use crate::offline::inspect::{Finding, Subject};
-use crate::records::{BatchHeader, build, control, stamp};
-use crate::rt;
-use crate::types::{LeaderEpoch, Offset, PartitionId, Producer};
 use hashbrown::HashMap;
+use millrace_records::{BatchHeader, build, control, stamp};
+use millrace_rt as rt;
+use millrace_storage::checkpoint::{Checkpoint, PartitionState, SegmentState};
+use millrace_storage::log::aborted::inline_offline;
+use millrace_storage::log::compact::rewrite::SegmentBuilder;
+use millrace_storage::log::compact::swap::{
+    COMPACTED_DIR, SegmentSwap, remove_compacted_dir, remove_swap_files,
+};
+use millrace_storage::log::corruption::RepairStatus;
+use millrace_storage::log::derived::{DerivedState, OpenTransactions};
+use millrace_storage::log::directory::{METADATA_FILE, partition_metadata};
+use millrace_storage::log::epochs::EpochHistory;
+use millrace_storage::log::index::base_of_log;
+use millrace_storage::log::repair_markers;
+use millrace_storage::log::transactions::TxnSpan;
+use millrace_types::{LeaderEpoch, Offset, PartitionId, Producer};
 use std::io;
 use std::path::{Path, PathBuf};
 

@@ -1,7 +1,7 @@
 //! The disk space claims that the shards of a node publish to each other, by data directory.
 
-use crate::data_dirs::DataDirIndex;
-use crate::types::limits::DATA_DIRS_MAX;
+use millrace_storage::data_dirs::DataDirIndex;
+use millrace_types::limits::DATA_DIRS_MAX;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::SeqCst};
 

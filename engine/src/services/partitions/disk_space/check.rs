@@ -5,12 +5,13 @@
 use super::board::Claim;
 use super::probe::Need;
 use super::{Access, DiskRoom, DiskSpace};
-use crate::data_dirs::DataDirIndex;
-use crate::manifest::Manifest;
-use crate::meta::limits::DISK_RESERVE_BYTES;
-use crate::rt::{self, fs::Space};
 use crate::services::partitions::Partitions;
-use crate::types::limits::{BLOCK_BYTES, DISK_CHECK_BYTES_MAX, DISK_CHECK_BYTES_MIN};
+use millrace_meta::limits::DISK_RESERVE_BYTES;
+use millrace_rt as rt;
+use millrace_rt::fs::Space;
+use millrace_storage::data_dirs::DataDirIndex;
+use millrace_storage::manifest::Manifest;
+use millrace_types::limits::{BLOCK_BYTES, DISK_CHECK_BYTES_MAX, DISK_CHECK_BYTES_MIN};
 use std::io;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;

@@ -1,6 +1,7 @@
 //! Reads the free space of a data directory so that a hanging disk does not delay the grants on the others.
 
-use crate::rt::{self, Class, Semaphore, fs::Space};
+use millrace_rt::fs::Space;
+use millrace_rt::{self as rt, Class, Semaphore};
 use std::cell::Cell;
 use std::io;
 use std::path::Path;
@@ -68,7 +69,7 @@ impl SpaceProbe {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::rt::sim::{Sim, SimConfig};
+    use millrace_rt::sim::{Sim, SimConfig};
 
     #[test]
     fn hanging_disk_delays_a_check_according_to_its_need() {

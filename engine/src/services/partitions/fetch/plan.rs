@@ -3,7 +3,7 @@
 //! Kafka reads partitions sequentially, each limited to the bytes that the earlier ones left. Here a *round* covers as many partitions as
 //! fit even if each returns its maximum. These can be read in parallel, with the same result as sequential reads.
 
-use crate::log::read::ReadEstimate;
+use millrace_storage::log::read::ReadEstimate;
 
 /// A partition with records for the fetch.
 #[derive(Clone, Copy, Debug)]

@@ -6,22 +6,22 @@ use super::status;
 use super::transfer::transfer;
 use super::watch::Watch;
 use super::watcher::StatusReport;
-use crate::error::PartitionError;
-use crate::log::consumer_view::end_of;
-use crate::log::read::{ReadBatches, ReadRequest};
 use crate::replica::Replica;
-use crate::requests::{
-    AbortedTransaction, FetchItem, FetchOptions, FetchResult, Fetched, RecordChunk,
-};
-use crate::response_memory::ResponseBytes;
-use crate::rt::{self, Mono};
 use crate::services::partitions::{Partitions, tier};
 use crate::shard::Shard;
 use crate::shard::watch_signal::WatchSignal;
-use crate::tier::RemoteLog;
-use crate::types::Offset;
-use crate::types::limits::IO_BYTES_MAX;
 use bytes::Bytes;
+use millrace_base::error::PartitionError;
+use millrace_rt::{self as rt, Mono};
+use millrace_storage::log::consumer_view::end_of;
+use millrace_storage::log::read::{ReadBatches, ReadRequest};
+use millrace_storage::requests::{
+    AbortedTransaction, FetchItem, FetchOptions, FetchResult, Fetched, RecordChunk,
+};
+use millrace_storage::response_memory::ResponseBytes;
+use millrace_tier::RemoteLog;
+use millrace_types::Offset;
+use millrace_types::limits::IO_BYTES_MAX;
 use std::any::Any;
 use std::collections::BTreeMap;
 use std::rc::Rc;

@@ -1,11 +1,11 @@
 //! The offsets and available bytes of a fetched partition, determined without reading any records.
 
-use crate::error::PartitionError;
-use crate::log::read::ReadEstimate;
 use crate::replica::{Replica, Role};
-use crate::requests::{Diverging, FetchItem, Fetched};
 use crate::services::partitions::tier;
-use crate::types::Offset;
+use millrace_base::error::PartitionError;
+use millrace_storage::log::read::ReadEstimate;
+use millrace_storage::requests::{Diverging, FetchItem, Fetched};
+use millrace_types::Offset;
 use std::rc::Rc;
 
 pub(super) type StatusResult = Result<FetchStatus, PartitionError>;

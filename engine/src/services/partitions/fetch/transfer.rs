@@ -3,11 +3,11 @@
 //! Record buffers have non-atomic reference counts, so only their shard may drop them. It *lends* the bytes of a large read, and gets the
 //! buffers back in a message once the response has been sent. Other reads are copied.
 
-use crate::requests::RecordChunk;
-use crate::response_memory::ResponseBytes;
 use crate::shard::Shard;
 use crate::shard::mail::ShardHub;
 use bytes::Bytes;
+use millrace_storage::requests::RecordChunk;
+use millrace_storage::response_memory::ResponseBytes;
 use std::mem::ManuallyDrop;
 use std::ptr::NonNull;
 use std::sync::Arc;
@@ -136,8 +136,8 @@ mod tests {
     use super::*;
     use crate::api::{EngineConfig, Mailboxes};
     use crate::node;
-    use crate::rt::DirectBuf;
-    use crate::rt::sim::{Sim, SimConfig};
+    use millrace_rt::DirectBuf;
+    use millrace_rt::sim::{Sim, SimConfig};
     use std::rc::Rc;
 
     #[test]

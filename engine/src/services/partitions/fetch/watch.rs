@@ -7,12 +7,12 @@
 use super::OwnerGroup;
 use super::status::{StatusResult, ready_bytes};
 use super::watcher::StatusReport;
-use crate::error::PartitionError;
-use crate::requests::FetchOptions;
-use crate::rt::{self, Mono, Notify};
 use crate::services::partitions::Partitions;
 use crate::shard::watch_signal::WatchSignal;
 use crate::shard::{FixedMap, Shard};
+use millrace_base::error::PartitionError;
+use millrace_rt::{self as rt, Mono, Notify};
+use millrace_storage::requests::FetchOptions;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;

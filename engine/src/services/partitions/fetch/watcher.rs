@@ -3,12 +3,12 @@
 use super::status::{self, StatusResult};
 use crate::replica::Replica;
 use crate::replica::waiters::Waiter;
-use crate::requests::FetchItem;
-use crate::rt::{self, Class};
 use crate::services::partitions::Partitions;
 use crate::shard::watch_signal::WatchSignal;
 use crate::shard::{FixedMap, Shard};
-use crate::types::Offset;
+use millrace_rt::{self as rt, Class};
+use millrace_storage::requests::FetchItem;
+use millrace_types::Offset;
 use std::cell::{Cell, RefCell};
 use std::rc::{Rc, Weak};
 use std::sync::Arc;

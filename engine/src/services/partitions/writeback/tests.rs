@@ -1,15 +1,16 @@
 //! Tests of writeback that is held up by one log, while another keeps filling the journal.
 
 use super::*;
-use crate::api::{Acks, AppendItem, EngineConfig, Mailboxes, SmallParts};
-use crate::log::truncate::TruncationReason;
-use crate::meta::Command;
+use crate::api::{EngineConfig, Mailboxes, SmallParts};
 use crate::node::{self, ShardShutdown};
-use crate::records::build;
-use crate::rt::Joined;
-use crate::rt::sim::{CrashPolicy, Sim, SimConfig};
 use crate::services::partitions::clock_now;
-use crate::types::{Offset, PartitionId, TopicId};
+use millrace_meta::Command;
+use millrace_records::build;
+use millrace_rt::Joined;
+use millrace_rt::sim::{CrashPolicy, Sim, SimConfig};
+use millrace_storage::log::truncate::TruncationReason;
+use millrace_storage::requests::{Acks, AppendItem};
+use millrace_types::{Offset, PartitionId, TopicId};
 use std::path::Path;
 
 const HOME: &str = "/data";

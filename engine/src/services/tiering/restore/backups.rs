@@ -1,12 +1,12 @@
 //! Reconciles the catalog with a cluster that has tiered topics of its own, and may have started from a backup.
 
 use super::Restore;
-use crate::rt;
 use crate::services::tiering::progress;
 use crate::services::tiering::saved_metadata::{self, SavedMetadata, retention_of};
-use crate::tier::catalog::CatalogEdit;
-use crate::tier::{RemoteLog, TierError};
-use crate::types::{Offset, PartitionId, TopicId};
+use millrace_rt as rt;
+use millrace_tier::catalog::CatalogEdit;
+use millrace_tier::{RemoteLog, TierError};
+use millrace_types::{Offset, PartitionId, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 
 const CONCURRENT_MANIFESTS: usize = 16;

@@ -4,9 +4,9 @@ use super::{Restore, with_retries};
 use crate::services::tiering::generations::{Generation, LogEnds};
 use crate::services::tiering::offsets::{self, SavedGroup};
 use crate::services::tiering::saved_metadata::SavedMetadata;
-use crate::tier::TierError;
-use crate::tier::catalog::Root;
-use crate::types::PartitionId;
+use millrace_tier::TierError;
+use millrace_tier::catalog::Root;
+use millrace_types::PartitionId;
 use std::collections::BTreeSet;
 
 /// Offsets that may be ahead go to a group with this suffix, where no consumer uses them and an operator can read them.

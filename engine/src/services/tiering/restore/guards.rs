@@ -1,12 +1,12 @@
 //! The checks that keep a restore from fencing a running cluster, and from opening its topics to more clients.
 
 use super::{Restore, with_retries};
-use crate::meta::access::widening;
-use crate::meta::internal_topics::InternalTopic;
 use crate::services::tiering::ownership;
 use crate::services::tiering::saved_metadata::SavedMetadata;
-use crate::tier::TierError;
-use crate::tier::catalog::Root;
+use millrace_meta::access::widening;
+use millrace_meta::internal_topics::InternalTopic;
+use millrace_tier::TierError;
+use millrace_tier::catalog::Root;
 use std::collections::BTreeSet;
 
 const IGNORE_ACLS: &str = "--ignore-acls restores the topics all the same";

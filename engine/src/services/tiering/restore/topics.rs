@@ -1,14 +1,14 @@
 //! Restores topics, and checks the objects of each partition.
 
 use super::{Restore, with_retries};
-use crate::meta::tiers::TierChange;
-use crate::meta::{Command, ConfigEdit};
-use crate::rt;
 use crate::services::tiering::repair;
 use crate::services::tiering::saved_metadata::{SavedMetadata, SavedTopic, retention_of};
-use crate::tier::manifest::Writer;
-use crate::tier::{Confirmed, Depth, Hole, Rebuild, RemoteLog, Survey, TierError};
-use crate::types::{LeaderEpoch, Offset, PartitionId};
+use millrace_meta::tiers::TierChange;
+use millrace_meta::{Command, ConfigEdit};
+use millrace_rt as rt;
+use millrace_tier::manifest::Writer;
+use millrace_tier::{Confirmed, Depth, Hole, Rebuild, RemoteLog, Survey, TierError};
+use millrace_types::{LeaderEpoch, Offset, PartitionId};
 use std::ops::Range;
 
 const CONCURRENT_PARTITIONS: usize = 16;

@@ -7,18 +7,18 @@ use crate::sim::cluster::tiering::requests::{self, EARLIEST, EARLIEST_LOCAL, LAT
 use crate::sim::cluster::tiering::{Tier, bucket, checks};
 use crate::sim::objects::SimStore;
 use bytes::Bytes;
-use millrace_engine::rt::sim::{CrashPolicy, Sim, SimConfig};
-use millrace_engine::rt::{self, Joined};
-use millrace_engine::tier::Depth;
-use millrace_engine::tier::status::RestoreReport;
-use millrace_net::wire::batch::BatchBuilder;
-use millrace_net::wire::compress::Compression;
-use millrace_net::wire::delete_records::{
+use millrace_rt::sim::{CrashPolicy, Sim, SimConfig};
+use millrace_rt::{self as rt, Joined};
+use millrace_tier::Depth;
+use millrace_tier::status::RestoreReport;
+use millrace_wire::batch::BatchBuilder;
+use millrace_wire::compress::Compression;
+use millrace_wire::delete_records::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
 };
-use millrace_net::wire::delete_topics::DeleteTopicsRequest;
-use millrace_net::wire::fetch::{FetchPartition, FetchRequest, FetchTopic};
-use millrace_net::wire::record::Record;
+use millrace_wire::delete_topics::DeleteTopicsRequest;
+use millrace_wire::fetch::{FetchPartition, FetchRequest, FetchTopic};
+use millrace_wire::record::Record;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;

@@ -6,8 +6,8 @@ use crate::sim::cluster::rules::copies::set_aside;
 use crate::sim::cluster::rules::scenario::sleep_ms;
 use crate::sim::cluster::tiering::tests::fixture::*;
 use crate::sim::objects::{Fault, Method};
-use millrace_engine::rt::sim::CrashPolicy;
-use millrace_engine::tier::status::RestoreReport;
+use millrace_rt::sim::CrashPolicy;
+use millrace_tier::status::RestoreReport;
 use std::cell::Cell;
 use std::time::Duration;
 

@@ -6,7 +6,7 @@ use crate::sim::cluster::tiering::requests::{EARLIEST_LOCAL, LATEST, read_log};
 use crate::sim::cluster::tiering::tests::fixture::*;
 use crate::sim::cluster::tiering::{bucket, checks};
 use crate::sim::objects::{Method, Request};
-use millrace_engine::rt::{self, Class};
+use millrace_rt::{self as rt, Class};
 use std::time::Duration;
 
 const MIB: usize = 1 << 20;

@@ -2,8 +2,8 @@
 
 use crate::sim::cluster::rules::scenario::sleep_ms;
 use crate::sim::cluster::tiering::tests::fixture::*;
-use millrace_engine::api::meta::FeatureLevel;
-use millrace_engine::rt::{self, Mono};
+use millrace_meta::FeatureLevel;
+use millrace_rt::{self as rt, Mono};
 use std::time::Duration;
 
 const DELAY: Duration = Duration::from_secs(12);

@@ -4,10 +4,10 @@ use crate::sim::cluster::client::Client;
 use crate::sim::cluster::rules::scenario::sleep_ms;
 use crate::sim::cluster::tiering::tests::fixture::*;
 use crate::sim::objects::{Fault, Method};
-use millrace_engine::api::meta::FeatureLevel;
-use millrace_engine::tier::catalog::{ROOT_KEY, Root};
-use millrace_engine::tier::codec;
-use millrace_engine::tier::status::RestoreReport;
+use millrace_meta::FeatureLevel;
+use millrace_tier::catalog::{ROOT_KEY, Root};
+use millrace_tier::codec;
+use millrace_tier::status::RestoreReport;
 use std::time::Duration;
 
 /// Leaves five extents of one record, and a group at offset 2.

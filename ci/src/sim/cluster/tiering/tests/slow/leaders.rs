@@ -10,8 +10,8 @@ use crate::sim::cluster::rules::scenario::{
 use crate::sim::cluster::tiering::requests::{EARLIEST_LOCAL, LATEST};
 use crate::sim::cluster::tiering::tests::fixture::*;
 use crate::sim::objects::{Condition, Fault, Method};
-use millrace_engine::rt::sim::CrashPolicy;
-use millrace_net::wire::ErrorCode;
+use millrace_rt::sim::CrashPolicy;
+use millrace_wire::ErrorCode;
 use std::path::Path;
 
 const SET_ASIDE: &str = "/data/set-aside";

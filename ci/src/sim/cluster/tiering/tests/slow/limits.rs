@@ -4,8 +4,8 @@ use crate::sim::cluster::rules::scenario::sleep_ms;
 use crate::sim::cluster::tiering::checks;
 use crate::sim::cluster::tiering::tests::fixture::*;
 use crate::sim::objects::{Condition, Fault, Method};
-use millrace_engine::rt;
-use millrace_engine::tier::status::RestoreProgress;
+use millrace_rt as rt;
+use millrace_tier::status::RestoreProgress;
 use std::time::Duration;
 
 const MIB: usize = 1 << 20;

@@ -5,9 +5,9 @@ use crate::sim::cluster::rules::scenario::sleep_ms;
 use crate::sim::cluster::tiering::requests;
 use crate::sim::cluster::tiering::tests::fixture::*;
 use crate::sim::objects::{Fault, Method};
-use millrace_engine::api::meta::FeatureLevel;
-use millrace_engine::rt;
-use millrace_engine::tier::Depth;
+use millrace_meta::FeatureLevel;
+use millrace_rt as rt;
+use millrace_tier::Depth;
 use std::time::Duration;
 
 fn merging(extents: usize) -> impl FnOnce(&mut Site) {

@@ -3,8 +3,8 @@
 use crate::sim::cluster::tiering::checks;
 use crate::sim::cluster::tiering::tests::fixture::*;
 use crate::sim::objects::{Fault, Method};
-use millrace_engine::tier::ObjectStore;
-use millrace_engine::tier::store::Precondition;
+use millrace_tier::ObjectStore;
+use millrace_tier::store::Precondition;
 
 fn with_extent(steps: impl AsyncFnOnce(&mut Site)) {
     scenario(ONE_NODE, async |site| {

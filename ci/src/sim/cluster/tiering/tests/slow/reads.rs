@@ -6,11 +6,9 @@ use crate::sim::cluster::share_group::ShareMember;
 use crate::sim::cluster::tiering::requests::{EARLIEST_LOCAL, LATEST};
 use crate::sim::cluster::tiering::tests::fixture::*;
 use crate::sim::objects::Fault;
-use millrace_engine::rt;
-use millrace_net::wire::ErrorCode;
-use millrace_net::wire::list_offsets::{
-    ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
-};
+use millrace_rt as rt;
+use millrace_wire::ErrorCode;
+use millrace_wire::list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
 use std::time::Duration;
 
 const MAX_TIMESTAMP: i64 = -3;

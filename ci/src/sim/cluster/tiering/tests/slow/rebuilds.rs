@@ -5,8 +5,8 @@ use crate::sim::cluster::rules::scenario::sleep_ms;
 use crate::sim::cluster::tiering::requests::{EARLIEST, EARLIEST_LOCAL};
 use crate::sim::cluster::tiering::tests::fixture::*;
 use crate::sim::objects::{Condition, Fault, Method};
-use millrace_engine::api::meta::FeatureLevel;
-use millrace_engine::tier::codec;
+use millrace_meta::FeatureLevel;
+use millrace_tier::codec;
 use std::time::Duration;
 
 #[test]

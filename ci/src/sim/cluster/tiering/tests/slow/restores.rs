@@ -5,7 +5,7 @@ use crate::sim::cluster::tiering::checks;
 use crate::sim::cluster::tiering::requests::EARLIEST_LOCAL;
 use crate::sim::cluster::tiering::tests::fixture::*;
 use crate::sim::objects::{Condition, Fault, Method};
-use millrace_engine::rt::sim::CrashPolicy;
+use millrace_rt::sim::CrashPolicy;
 
 /// The bucket gets six records, and a group offset beyond them.
 async fn fill(site: &mut Site) {

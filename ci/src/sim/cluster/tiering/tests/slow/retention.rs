@@ -6,8 +6,9 @@ use crate::sim::cluster::rules::scenario::sleep_ms;
 use crate::sim::cluster::tiering::requests::{EARLIEST, EARLIEST_LOCAL};
 use crate::sim::cluster::tiering::tests::fixture::*;
 use crate::sim::objects::{Condition, Fault, Method};
-use millrace_engine::rt::{self, sim::CrashPolicy};
-use millrace_net::wire::ErrorCode;
+use millrace_rt as rt;
+use millrace_rt::sim::CrashPolicy;
+use millrace_wire::ErrorCode;
 
 #[test]
 fn delete_records_does_not_wait_for_the_bucket() {

@@ -5,7 +5,7 @@ use crate::sim::cluster::rules::scenario::{create_via, sleep_ms};
 use crate::sim::cluster::tiering::requests::{EARLIEST, EARLIEST_LOCAL};
 use crate::sim::cluster::tiering::tests::fixture::*;
 use crate::sim::objects::{Condition, Fault, Method};
-use millrace_engine::api::meta::FeatureLevel;
+use millrace_meta::FeatureLevel;
 
 const DISABLE: [(&str, &str); 2] = [
     ("remote.storage.enable", "false"),

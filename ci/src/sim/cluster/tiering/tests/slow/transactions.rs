@@ -9,15 +9,13 @@ use crate::sim::cluster::tiering::requests::{LATEST, eventually};
 use crate::sim::cluster::tiering::tests::fixture::*;
 use crate::sim::objects::Condition;
 use bytes::Bytes;
-use millrace_engine::rt;
-use millrace_net::wire::Request;
-use millrace_net::wire::add_partitions_to_txn::{
-    AddPartitionsToTxnRequest, AddPartitionsToTxnTopic,
-};
-use millrace_net::wire::batch::Batch;
-use millrace_net::wire::end_txn::EndTxnRequest;
-use millrace_net::wire::find_coordinator::FindCoordinatorRequest;
-use millrace_net::wire::init_producer_id::InitProducerIdRequest;
+use millrace_rt as rt;
+use millrace_wire::Request;
+use millrace_wire::add_partitions_to_txn::{AddPartitionsToTxnRequest, AddPartitionsToTxnTopic};
+use millrace_wire::batch::Batch;
+use millrace_wire::end_txn::EndTxnRequest;
+use millrace_wire::find_coordinator::FindCoordinatorRequest;
+use millrace_wire::init_producer_id::InitProducerIdRequest;
 
 const READ_COMMITTED: i8 = 1;
 

@@ -5,7 +5,7 @@ use crate::sim::cluster::nodes::NODES;
 use crate::sim::cluster::rules::scenario::{create_via, sleep_ms};
 use crate::sim::cluster::tiering::tests::fixture::*;
 use crate::sim::objects::{DELAY_MAX, Fault, Method, Request};
-use millrace_engine::rt;
+use millrace_rt as rt;
 use std::time::Duration;
 
 #[test]
@@ -53,8 +53,7 @@ fn records_from_before_the_enabling_are_uploaded() {
     scenario(ONE_NODE, async |site| {
         create_via(1, &[&[1]], 1).await;
         site.set(&[("internal.segment.bytes", "4096")]).await;
-        site.append(batch(&[millrace_engine::rt::wall_ms(); 4], 100))
-            .await;
+        site.append(batch(&[millrace_rt::wall_ms(); 4], 100)).await;
         site.produce(6).await;
         site.delete_records(2).await;
         site.restart().await;
