@@ -204,7 +204,12 @@ mod tests {
     fn timed_out_request_leaves_the_send_queue() {
         Sim::new(1, SimConfig::default()).block_on(async {
             let stalled = RpcConnection::default();
-            let request = Box::new(|_| unreachable!("nothing is sent without a connection"));
+            let request = Request {
+                number: 0,
+                metadata: 0,
+                name: "unsent".to_string(),
+                body: Body::encode((), |_| Vec::new()),
+            };
             let outcome = stalled.exchange(0, None, request).await;
             assert_eq!(outcome, Err(RpcError::TimedOut));
             assert!(stalled.outgoing.borrow().is_empty());

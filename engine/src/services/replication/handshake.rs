@@ -240,7 +240,6 @@ pub(super) fn handshake(
         (LogRelation::Detached, None) => return Handshake::NeedsProbe(replica),
     };
     if status == SubscribeStatus::Reset {
-        assert!("{}: {follower:?} cannot decode Reset", request.partition);
         assert!(
             !is_in_maximal_isr(),
             "{}: resetting the log of ISR member {}",

@@ -285,11 +285,7 @@ fn end_subscription(subscription: &Rc<FollowerState>) {
 impl Replication {
     /// Sends records to a follower until the connection ends.
     pub(crate) async fn serve(self, mut read: PeerReader, mut write: PeerWriter, peer: Hello) {
-        let stream = Stream::new(
-            &peer,
-            self.version_with(&peer),
-            self.state().isr_requests.candidates(),
-        );
+        let stream = Stream::new(&peer, self.state().isr_requests.candidates());
         if stream.follower.lane != Lane::Live {
             stream
                 .window_bytes
@@ -441,7 +437,7 @@ impl<'a> LeaderSession<'a> {
             .insert(request.partition, subscription);
         replica
             .isr()
-            .on_follower_subscribed(follower.node, request.log_end, log_start);
+            .on_follower_subscribed(follower.node, request.log_end, request.log_start);
         stream.responses.borrow_mut().push(response);
     }
 }
