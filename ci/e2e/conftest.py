@@ -7,24 +7,27 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from pathlib import Path
 
-import install
 import pytest
 from broker import Millrace
 from cluster import Local
-from paths import MILLRACE
+from paths import LOGS, MILLRACE
 from ports import free_port
 from rest import Rest
 from s3_server import S3Server
 from support import Site
 
 
-def pytest_addoption(parser: pytest.Parser) -> None:
-    parser.addoption("--binary", type=Path, default=MILLRACE, help="the millrace binary under test")
+@pytest.fixture(scope="module", autouse=True)
+def logs(request: pytest.FixtureRequest) -> Iterator[None]:
+    """A directory for each file's broker logs: files run in parallel, and a broker's address is read from its log."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("broker.LOGS", LOGS / "e2e" / request.path.stem)
+        yield
 
 
 @pytest.fixture(scope="session")
 def binary(request: pytest.FixtureRequest) -> Path:
-    path: Path = request.config.getoption("--binary")
+    path: Path = request.config.getoption("--binary") or MILLRACE
     if not path.is_file():
         pytest.fail(f"{path} does not exist: build it with `ci/test --only build`, or pass --binary=PATH")
     return path
@@ -46,7 +49,7 @@ def start_broker(binary: Path, tmp_path: Path) -> Iterator[Callable[..., Millrac
 
 @pytest.fixture
 def cluster(binary: Path, request: pytest.FixtureRequest) -> Iterator[Local]:
-    """Three running nodes with two shards each. Their logs are in target/ci-logs."""
+    """Three running nodes with two shards each. Their logs are in target/ci-logs/e2e."""
     nodes = Local(request.node.name, binary)
     try:
         nodes.start()
@@ -96,12 +99,9 @@ def api(site: Site) -> Rest:
     return Rest(site.nodes[0])
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def s3_server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[S3Server]:
-    try:
-        server = S3Server(tmp_path_factory.mktemp("s3"))
-    except install.Missing as missing:
-        pytest.skip(str(missing))
+    server = S3Server(tmp_path_factory.mktemp("s3"))
     yield server
     server.kill()
     shutil.rmtree(server.directory)
@@ -109,7 +109,7 @@ def s3_server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[S3Server]:
 
 @pytest.fixture
 def s3(s3_server: S3Server) -> S3Server:
-    """A running SeaweedFS, which the test may kill. Tests share its bucket."""
+    """A running SeaweedFS, which the test may kill. The tests of a file share its bucket."""
     s3_server.start()
     return s3_server
 

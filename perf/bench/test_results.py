@@ -116,7 +116,7 @@ interruption.run([sys.executable, "-c", sys.argv[1]])
     def test_command_cleans_up_after_any_signal_to_its_parent(self):
         for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
             command = [sys.executable, "-B", "-c", self.PARENT, self.CHILD]
-            with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as parent:
+            with subprocess.Popen(command, cwd=Path(__file__).parent, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as parent:
                 self.assertEqual(parent.stdout.readline(), "running\n")
                 parent.send_signal(number)
                 self.assertEqual(sorted(parent.stdout.read().splitlines()), ["child", "cleaned up", "parent"])

@@ -105,7 +105,7 @@ def started(arguments: argparse.Namespace) -> dict[str, Broker]:
 
 
 class Printer:
-    """The lines that `steps.py` counts."""
+    """The lines that `tally.py` counts."""
 
     def __init__(self) -> None:
         self.ran = self.failed = 0

@@ -1,6 +1,6 @@
 """Runs Apache Kafka's published integration tests with Millrace processes as their brokers.
 
-The Java side and the expectations are in ci/peers/kafka. Prints `ok TEST` and `FAIL TEST: why` lines for `steps.py`.
+The Java side and the expectations are in ci/peers/kafka. Prints `ok TEST` and `FAIL TEST: why` lines for `tally.py`.
 """
 
 import argparse

@@ -19,7 +19,7 @@ OVERLAYS = ROOT / "ci" / "peers"
 def once(name, make):
     """The folder `name`, which `make(folder)` fills; half of one is never seen."""
     folder, part = PEERS / name, PEERS / f"{name}.part"
-    with install.ONE_AT_A_TIME:
+    with install.locked(folder):
         if not folder.exists():
             shutil.rmtree(part, ignore_errors=True)
             part.mkdir(parents=True)

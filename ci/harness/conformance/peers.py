@@ -1,6 +1,6 @@
 """Runs the tests that come inside the packages of other projects, each suite against a broker of its own.
 
-Prints `ok SUITE/TEST` and `FAIL SUITE/TEST: why` for `steps.py`, and for each suite a line that counts it. It knows no
+Prints `ok SUITE/TEST` and `FAIL SUITE/TEST: why` for `tally.py`, and for each suite a line that counts it. It knows no
 test. What is left out is printed with its reason, and noted when it passes.
 """
 

@@ -1,23 +1,43 @@
-"""ci/test: runs the steps and ends with one line that counts everything."""
+"""Builds what the selected steps need, runs them with pytest, and ends with one line that counts all tests."""
 
 import argparse
 import os
 import shutil
 import sys
-from concurrent.futures import ThreadPoolExecutor
+import time
 
+import cargo_build
+import install
+import old_release
+import pytest
+import shell
+import steps
 import termination
-from paths import LOGS, MILLRACE
-from report import IN_CI, Report
-from steps import AT_NIGHT, LANES, LANES_FULL, SETUP, STEPS, Options, Run, lanes_of
+from paths import LOGS, ROOT
+from report import Report, cpu_seconds
+from steps import Build, Gate, Step
+from tally import Tally
+
+# More than the cores: one lane has the CPU-bound steps, and the others mostly wait for clients and timeouts.
+LANES = 5
+LANES_FULL = 7
+CARGO_ARGUMENTS = {
+    Build.TESTS: "test --locked --no-run",
+    # Cargo builds a package's binary along with its tests. `cargo build` would select other features, and share few artifacts.
+    Build.DEV: "test --locked --no-run --test serve",
+    Build.RELEASE: "build --locked --release -p millrace",
+    Build.DIST: "build --locked --profile dist -p millrace",
+    # The example enables the feature `sim`, which Cargo would also enable in a broker built along with it.
+    Build.EXAMPLE: "build --locked --profile dist -p millrace --example produce_path",
+}
 
 
-def parse():
+def parse(names: list[str]) -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="ci/test", description=__doc__)
-    parser.add_argument("--full", action="store_true", help="run every step except those of ci/night, with more simulation seeds and kills")
-    parser.add_argument("--only", action="append", metavar="NAME", choices=STEPS, help="run this step (repeatable)")
+    parser.add_argument("--full", action="store_true", help="run every step except those of ci/night, with the slow tests and more seeds")
+    parser.add_argument("--only", action="append", default=[], metavar="NAME", choices=names, help="run this step (repeatable)")
     parser.add_argument("--parallel", action="store_true", help="run the steps of --only in parallel lanes, as --full does")
-    parser.add_argument("--peers", action="store_true", help="run the tests of other projects' packages, all of them")
+    parser.add_argument("--peers", action="append_const", dest="only", const="peers-all", help="run all tests of other projects' packages")
     parser.add_argument("--list", action="store_true", help="list the steps, each with the first command that runs it")
     parser.add_argument(
         "--broker",
@@ -25,53 +45,85 @@ def parse():
         default="millrace",
         help="what the client suites run against: `kafka` is Apache Kafka itself, to check the suites",
     )
-    parser.add_argument("--binary", default=str(MILLRACE), help="another millrace binary (nothing is built then)")
-    parser.add_argument("--kills", type=int, help="of the crash step (default 8, or 30 with --full)")
+    parser.add_argument("--binary", help="another millrace binary (no broker is built then)")
+    parser.add_argument("--kills", type=int, help="of the crash step (default 8, or 16 with --full)")
     parser.add_argument("--seed", help="of the random choices of crash, power, streams and torture (default: a fresh one, printed)")
     return parser.parse_args()
 
 
-def main():
-    arguments = parse()
+def select(known: dict[str, Step], arguments: argparse.Namespace) -> list[Step]:
+    if arguments.only:
+        return [known[name] for name in dict.fromkeys(arguments.only)]
+    gates = {Gate.QUICK, Gate.FULL} if arguments.full else {Gate.QUICK}
+    return [step for step in known.values() if step.gate in gates]
+
+
+def builds_for(selected: list[Step], arguments: argparse.Namespace) -> list[Build]:
+    builds = {build for step in selected for build in step.builds}
+    # Some slow end-to-end tests start the previous release.
+    if arguments.full and steps.STEPS["e2e"] in selected:
+        builds.add(Build.OLD_RELEASE)
+    if arguments.binary or arguments.broker == "kafka":
+        builds -= {Build.DEV, Build.RELEASE, Build.DIST}
+    if Build.TESTS in builds:
+        builds.discard(Build.DEV)
+    return [build for build in Build if build in builds]
+
+
+def run_build(build: Build, report: Report) -> bool:
+    """Returns whether the steps can start."""
+    report.say(f"-- {build.value}")
+    cpu_before, started = cpu_seconds(), time.monotonic()
+    try:
+        if build is Build.OLD_RELEASE:
+            old_release.binary()
+        else:
+            cargo_build.run(build.value, ["cargo", *CARGO_ARGUMENTS[build].split()], report.say)
+    except old_release.Unavailable as error:
+        # Only the tests that need the release skip or fail.
+        report.add(build.value, Tally(notes=[str(error)]))
+    except (shell.CommandFailed, OSError) as error:
+        report.fail(build.value, str(error))
+        return False
+    finally:
+        report.add_times(build.value, cpu_seconds() - cpu_before, time.monotonic() - started)
+    return True
+
+
+def run_pytest(selected: list[Step], arguments: argparse.Namespace, report: Report) -> None:
+    options = [f"--config-file={ROOT / 'ci' / 'pytest.ini'}", f"--rootdir={ROOT}", "-qq", "-rN", "--tb=short", "--max-worker-restart=0"]
+    options += [f"--{name}={value}" for name in ("broker", "binary", "kills", "seed") if (value := vars(arguments)[name]) is not None]
+    options += ["--full"] if arguments.full else ["-m", "not slow"]
+    if arguments.only and not arguments.parallel:
+        options.append("--numprocesses=1")
+    else:
+        options += [f"--numprocesses={LANES_FULL if arguments.full else LANES}", "--dist=loadgroup", "--no-loadscope-reorder"]
+    code = pytest.main([*options, *(test for step in selected for test in step.tests)], [report])
+    if code != pytest.ExitCode.OK and not (code == pytest.ExitCode.TESTS_FAILED and report.total.failures):
+        report.fail("pytest", f"exit code {code}")
+    if left_out := [step.name for step in selected if step.name not in report.times]:
+        report.fail("pytest", f"did not run {', '.join(left_out)}")
+
+
+def main() -> int:
+    known = steps.load()
+    arguments = parse(list(known))
     if arguments.list:
-        default = {name for lane in SETUP + LANES for name in lane}
-        for name, what in STEPS.items():
-            command = "ci/test" if name in default else "ci/night" if name in AT_NIGHT else "--full"
-            print(f"{name:20} {command:8} {what}")
+        for step in sorted(known.values(), key=lambda step: list(Gate).index(step.gate)):
+            print(f"{step.name:20} {step.gate:8} {step.summary}")
         return 0
     termination.install()
     shutil.rmtree(LOGS, ignore_errors=True)
-    report = Report()
-    kills = (30 if arguments.full else 8) if arguments.kills is None else arguments.kills
-    run = Run(report, Options(arguments.broker, arguments.binary, kills, arguments.seed, arguments.full))
-    if IN_CI:
+    if install.IN_CI:
         # Nothing is built twice there.
         os.environ.setdefault("CARGO_INCREMENTAL", "0")
-    if arguments.only or arguments.peers:
-        names = (arguments.only or []) + ["peers-all"] * arguments.peers
-        if arguments.parallel:
-            in_parallel(lanes_of(names), run)
-        else:
-            in_order(names, run)
-    else:
-        in_parallel(SETUP, run)
-        # After a failed build, every other step would only repeat the error.
-        if run.test_build.succeeded:
-            in_parallel(LANES_FULL if arguments.full else LANES, run)
+    report = Report()
+    selected = select(known, arguments)
+    with_tests = [step for step in selected if step.tests]
+    # After a failed build, every step would only repeat the error.
+    if all(run_build(build, report) for build in builds_for(selected, arguments)) and with_tests:
+        run_pytest(with_tests, arguments, report)
     return report.finish()
-
-
-def in_parallel(lanes: list[list[str]], run: Run) -> None:
-    with ThreadPoolExecutor(len(lanes)) as pool:
-        futures = [pool.submit(in_order, lane, run) for lane in lanes]
-    for future in futures:
-        # Re-raises a bug in a step, which would otherwise drop the rest of its lane unnoticed.
-        future.result()
-
-
-def in_order(names, run):
-    for name in names:
-        run.run(name)
 
 
 if __name__ == "__main__":

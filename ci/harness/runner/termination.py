@@ -29,7 +29,7 @@ def install() -> None:
 def _on_signal(number: int, _frame: FrameType | None) -> None:
     # A second signal must not interrupt the cleanup. The mask survives exec.
     signal.pthread_sigmask(signal.SIG_BLOCK, SIGNALS)
-    # Exec keeps the children but ends the lanes' threads, which would start further steps.
+    # Exec keeps the children but ends pytest's scheduler, which would hand out further steps.
     os.execv(sys.executable, [sys.executable, __file__, str(number)])
 
 

@@ -20,13 +20,9 @@ class Progress(unittest.TestCase):
         self.assertEqual(cargo_build.progress(OUTPUT), "3 of 12 units done, compiling libc, millrace-rt(test)")
         self.assertIsNone(cargo_build.progress("   Compiling libc v0.2.1\n"))
 
-    def test_failed_build_shows_its_error_without_bars_and_is_not_repeated(self):
+    def test_failed_build_shows_its_error_without_bars(self):
         script = f"import sys; sys.stdout.write({OUTPUT!r}); sys.exit(1)"
         with tempfile.TemporaryDirectory() as logs, mock.patch.object(cargo_build, "LOGS", Path(logs)):
             (Path(logs) / "cargo.py").write_text(script)
-            build = cargo_build.Build("build", [sys.executable, f"{logs}/cargo.py"], print)
             with self.assertRaisesRegex(shell.CommandFailed, r"Compiling libc v0.2.1\nerror: expected"):
-                build.ensure()
-            with self.assertRaises(shell.CommandFailed):
-                build.ensure()
-            self.assertEqual(build.log.read_text().count("error:"), 1)
+                cargo_build.run("build", [sys.executable, f"{logs}/cargo.py"], print)

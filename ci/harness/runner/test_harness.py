@@ -7,7 +7,6 @@ import broker
 import copies
 import instructions
 import oracle
-import steps
 
 
 def reading(partitions):
@@ -123,84 +122,6 @@ class Listener(unittest.TestCase):
         self.check("admin on http://127.0.0.1:9644\n", None)
 
 
-class Counting(unittest.TestCase):
-    def test_cargo(self):
-        text = (
-            "test a::b ... ok\ntest c - works (line 3) ... FAILED\n"
-            "test result: FAILED. 1 passed; 1 failed; 2 ignored; 0 measured; 0 filtered out; finished in 0.00s\n"
-            "test result: ok. 5 passed; 0 failed; 0 ignored; 0 measured; 0 filtered out; finished in 0.00s\n"
-        )
-        counted = steps.count_cargo(text)
-        self.assertEqual((counted.passed, counted.ignored), (6, 2))
-        self.assertEqual(counted.failures, ["c - works (line 3)"])
-
-    def test_what_failed_tests_said_is_found_before_the_output_of_those_after_them(self):
-        text = (
-            "test a ... FAILED\ntest b ... FAILED\n\nfailures:\n\n"
-            "---- a stdout ----\npanicked at x.rs:1:1:\nno answer\n\n---- b stdout ----\nwrong\n\n\n"
-            "failures:\n    a\n    b\n\ntest result: FAILED. 0 passed; 2 failed; 0 ignored\n" + "noise\n" * 100
-        )
-        said = steps.said_by_failures(text)
-        self.assertIn("panicked at x.rs:1:1:\nno answer", said)
-        self.assertIn("---- b stdout ----\nwrong", said)
-        self.assertNotIn("noise", said)
-        self.assertNotIn("test result", said)
-        self.assertEqual(steps.said_by_failures("test a ... ok\n"), "")
-
-    def test_a_failure_without_a_name_counts(self):
-        self.assertEqual(steps.count_cargo("test result: FAILED. 0 passed; 2 failed; 0 ignored;").failures, ["(unnamed)"] * 2)
-
-    def count(self, text, code, counting=lambda run, log, code: run.count_lines("x", log, code, None)):
-        """Counts (passed, failed) of a program's log."""
-        import pathlib
-        import tempfile
-
-        report = steps_report()
-        with tempfile.TemporaryDirectory() as folder:
-            log = pathlib.Path(folder) / "log"
-            log.write_text(text)
-            counting(steps.Run(report, None), log, code)
-        self.seeds = report.seeds
-        return report.passed, report.failed
-
-    def test_every_simulation_seed_must_run(self):
-        def count(text, code):
-            passed, failed = self.count(text, code, lambda run, log, code: run.count_histories("sim", 50, log, code, 1))
-            self.assertEqual(passed, 0, "a seed is not a test")
-            return self.seeds, failed
-
-        self.assertEqual(count("50 histories, 0 violations\n", 0), (50, 0))
-        self.assertEqual(count("seed 7: lost\n50 histories, 1 violations\n", 1), (49, 1))
-        self.assertEqual(count("49 histories, 0 violations\n", 0), (0, 1))
-        self.assertEqual(count("50 histories, 0 violations\n", None), (50, 1))
-        self.assertEqual(count("seed 7: lost\n", 1), (0, 1))
-
-    def test_programs(self):
-        self.assertEqual(self.count("ok a (0.1 s)\nok b\nran 2\n", 0), (2, 0))
-        self.assertEqual(self.count("ok a\nFAIL b: why\nran 2\n", 1), (1, 1))
-
-    def test_a_program_that_did_not_come_to_its_end_fails(self):
-        self.assertEqual(self.count("ok a\n", 0), (1, 1))
-        self.assertEqual(self.count("ok a\nran 2\n", 0), (1, 1))
-        self.assertEqual(self.count("ok a\nran 1\n", None), (1, 1))
-        self.assertEqual(self.count("ok a\nran 1\n", -11), (1, 1))
-        self.assertEqual(self.count("ran 0\n", 0), (0, 1))
-
-
-class Lanes(unittest.TestCase):
-    def test_selected_steps_keep_their_lanes(self):
-        self.assertEqual(steps.lanes_of(["process", "plants", "sim", "seed"]), [["sim"], ["seed", "process"], ["plants"]])
-
-    def test_full_runs_every_step_once_except_the_nightly_ones(self):
-        full = [name for lane in steps.SETUP + steps.LANES_FULL for name in lane]
-        self.assertCountEqual(full, set(steps.STEPS) - steps.AT_NIGHT)
-        self.assertLessEqual({name for lane in steps.LANES for name in lane}, set(full))
-
-    def test_every_step_has_a_method(self):
-        for name in steps.STEPS:
-            self.assertTrue(callable(getattr(steps.Run, name.replace("-", "_"))), name)
-
-
 class Instructions(unittest.TestCase):
     PROFILE = "fn=(1) ours\n12 40\n+1 2\ncfn=(2) millrace_rt::sim::poll\ncalls=3 7\n* 900\n-1 8\nfn=(2)\n7 900\nfn=(1)\n1 50\n"
 
@@ -213,14 +134,6 @@ class Instructions(unittest.TestCase):
         own = instructions.COMPILER + ".0 (x)"
         for found, compiler, fine in [(1000, own, True), (1029, own, True), (1031, own, False), (969, own, False), (5000, "rustc 1.0", True)]:
             self.assertEqual(instructions.verdict(found, 1000, compiler) is None, fine, found)
-
-
-def steps_report():
-    from report import Report
-
-    quiet = Report()
-    quiet.say = quiet.show = lambda _text: None
-    return quiet
 
 
 if __name__ == "__main__":

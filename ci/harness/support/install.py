@@ -3,18 +3,20 @@
 It knows package managers and no test. A stamp beside each folder holds the hash of what asked for it.
 """
 
+import contextlib
+import fcntl
 import hashlib
 import os
 import shutil
 import subprocess
 import sys
-import threading
+from collections.abc import Iterator
 from pathlib import Path
 
 import shell
 from paths import CLIENTS, INSTALLED, LINT, LOGS, ROOT, TARGET, harness_file
-from report import IN_CI
 
+IN_CI = os.environ.get("CI") == "true"
 MAVEN_REPOSITORY = INSTALLED / "m2"
 REFERENCE_LIBS = INSTALLED / "reference" / "libs"
 TOOLS_LIBS = INSTALLED / "reference-tools" / "libs"
@@ -91,8 +93,13 @@ DEBIAN_PACKAGES = {
 }
 
 
-# Steps that run beside each other may want the same thing; package managers want to be alone anyway.
-ONE_AT_A_TIME = threading.RLock()
+@contextlib.contextmanager
+def locked(path: Path) -> Iterator[None]:
+    """Excludes the other lanes, which may want the same directory or package manager."""
+    path.parent.mkdir(parents=True, exist_ok=True)
+    with open(f"{path}.lock", "w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        yield
 
 
 class Missing(Exception):
@@ -105,24 +112,27 @@ def log(name):
 
 def need(*tools):
     """Demands programs; as root in CI it installs them."""
-    with ONE_AT_A_TIME:
+    absent = [tool for tool in tools if shutil.which(tool) is None]
+    if absent and IN_CI and os.geteuid() == 0:
+        apt_install(sorted({package for tool in absent for package in DEBIAN_PACKAGES[tool]}))
         absent = [tool for tool in tools if shutil.which(tool) is None]
-        if absent and IN_CI and os.geteuid() == 0:
-            apt_install(sorted({package for tool in absent for package in DEBIAN_PACKAGES[tool]}))
-            absent = [tool for tool in tools if shutil.which(tool) is None]
     if absent:
         raise Missing(f"needs {', '.join(absent)}, not installed here")
+
+
+def need_root(purpose: str) -> None:
+    if os.geteuid() != 0:
+        raise Missing(f"needs root, for {purpose}")
 
 
 def need_library(name: str, package: str) -> list[str]:
     """Like `need`, for the C library that pkg-config calls `name`. Returns the compiler flags for it."""
     need("pkg-config")
     query = ["pkg-config", "--cflags", "--libs", name]
-    with ONE_AT_A_TIME:
+    found = subprocess.run(query, capture_output=True, text=True, check=False)
+    if found.returncode != 0 and IN_CI and os.geteuid() == 0:
+        apt_install([package])
         found = subprocess.run(query, capture_output=True, text=True, check=False)
-        if found.returncode != 0 and IN_CI and os.geteuid() == 0:
-            apt_install([package])
-            found = subprocess.run(query, capture_output=True, text=True, check=False)
     if found.returncode != 0:
         raise Missing(f"needs {package}, not installed here")
     return found.stdout.split()
@@ -130,13 +140,14 @@ def need_library(name: str, package: str) -> list[str]:
 
 def apt_install(packages):
     environment = {"DEBIAN_FRONTEND": "noninteractive"}
-    shell.must_run(["apt-get", "update", "-q"], log("apt"), 300, env=environment)
-    shell.must_run(["apt-get", "install", "-y", "-q", *packages], log("apt"), 600, env=environment)
+    with locked(TARGET / "apt"):
+        shell.must_run(["apt-get", "update", "-q"], log("apt"), 300, env=environment)
+        shell.must_run(["apt-get", "install", "-y", "-q", *packages], log("apt"), 600, env=environment)
 
 
 def _once(folder, sources, make):
     """Makes `folder` unless it was made from the same sources before."""
-    with ONE_AT_A_TIME:
+    with locked(folder):
         _make_once(folder, sources, make)
 
 
@@ -245,16 +256,14 @@ def debian_root(suite: str, packages: list[str]) -> Path:
 
 
 def container_tools() -> None:
-    if os.geteuid() != 0:
-        raise Missing("needs root, for networks and root file systems of its own")
+    need_root("networks and root file systems of its own")
     need("bwrap", "ip", "mmdebstrap", "prlimit", "strip", "unshare")
     need_library("libseccomp", "libseccomp-dev")
     conda_program("docker-compose")
 
 
 def chart_tools() -> None:
-    if os.geteuid() != 0:
-        raise Missing("needs root, for networks and root file systems of its own")
+    need_root("networks and root file systems of its own")
     need("bwrap", "ip", "mmdebstrap", "openssl", "strip", "unshare")
     helm()
     for program in ("etcd", "kubectl", "kube-apiserver"):
@@ -272,9 +281,10 @@ def repository_tools() -> None:
 def _maven(pom, libs):
     command = ["mvn", "-q", "-B", "-f", pom, f"-Dmaven.repo.local={MAVEN_REPOSITORY}"]
     goal = ["dependency:copy-dependencies", f"-DoutputDirectory={libs}"]
-    # A registry that hiccups is asked once more.
-    if shell.run(command + goal, log("maven"), 600) != 0:
-        shell.must_run(command + goal, log("maven"), 600)
+    with locked(MAVEN_REPOSITORY):
+        # A registry that hiccups is asked once more.
+        if shell.run(command + goal, log("maven"), 600) != 0:
+            shell.must_run(command + goal, log("maven"), 600)
 
 
 def java():
@@ -333,7 +343,8 @@ def prometheus(name: str) -> Path:
             raise Missing(f"needs {name}, not installed here")
         prefix.mkdir()
         if IN_CI and os.geteuid() == 0:
-            shell.run(["apt-get", "update"], output, 600)
+            with locked(TARGET / "apt"):
+                shell.run(["apt-get", "update"], output, 600)
         for wanted in ["prometheus", "promtool"]:
             # Debian 12 has both programs in the first package.
             if (prefix / "usr/bin" / wanted).exists():
@@ -349,8 +360,7 @@ def prometheus(name: str) -> Path:
 
 
 def loop_devices(tools):
-    if os.geteuid() != 0:
-        raise Missing("needs root, for file systems on loop devices")
+    need_root("file systems on loop devices")
     need(*tools)
     if not os.path.exists("/dev/loop-control"):
         raise Missing("needs loop devices, which this kernel or container has not")

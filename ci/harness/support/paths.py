@@ -15,6 +15,7 @@ INSTALLED = TARGET / "clients"
 LOGS = Path(os.environ.get("CI_LOGS", TARGET / "ci-logs"))
 VENV_PYTHON = INSTALLED / "venv" / "bin" / "python"
 MILLRACE = TARGET / "debug" / "millrace"
+MILLRACE_RELEASE = TARGET / "release" / "millrace"
 MILLRACE_DIST = TARGET / "dist" / "millrace"
 
 

@@ -1,4 +1,4 @@
-"""How a program of the harness tells its results: the lines that `steps.py` counts."""
+"""How a program of the harness tells its results: the lines that `tally.py` counts."""
 
 import os
 import sys

@@ -118,7 +118,7 @@ const DISKS: &[Fault] = &[Crash, Timeout, DiskLoss, Corruption];
 const LOSSES: &[Fault] = &[Crash, Timeout, DiskLoss, Corruption, UncleanElection];
 const FITNESS: &[Fault] = &[Crash, Stall, Suspicion];
 
-/// Run by `ci/test --full`. The numbers after a name are its nodes and records.
+/// Run by `ci/test --only model`. The numbers after a name are its nodes and records.
 #[rustfmt::skip]
 pub const QUICK: &[Scenario] = &[
     scenario("failover", 3, 1).faults(2, NETWORK).coarse().check(&[Recovers]),

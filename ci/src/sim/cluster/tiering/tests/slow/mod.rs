@@ -1,4 +1,4 @@
-//! The scenarios of `ci/test --full`.
+//! The scenarios of `ci/night`.
 
 mod backups;
 mod costs;
