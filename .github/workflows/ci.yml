@@ -13,10 +13,6 @@ concurrency:
   group: ci-${{ github.ref }}
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
-env:
-  # Pinned, because ci/verify denies the warnings that each new clippy adds.
-  RUSTUP_TOOLCHAIN: "1.100"
-
 jobs:
   test:
     runs-on: ubuntu-24.04
@@ -25,20 +21,33 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
-      - uses: actions/setup-python@v6
+      - uses: ./.github/actions/setup
         with:
-          python-version-file: .python-version
-      - uses: actions/setup-java@v5
-        with:
-          distribution: temurin
-          java-version: "25"
-      - uses: actions/setup-node@v6
-        with:
-          node-version: "26"
-      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component clippy,rustfmt
+          cache: test
       - run: .ci/run
       - if: failure()
         uses: actions/upload-artifact@v4
         with:
           name: logs
+          path: target/ci-logs
+
+  # On main, and before a release.
+  full:
+    if: github.event_name != 'pull_request'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 240
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          # The previous release is built from the history.
+          fetch-depth: 0
+          persist-credentials: false
+      - uses: ./.github/actions/setup
+        with:
+          cache: full
+      - run: .github/actions/setup/as-root ci/test --full
+      - if: failure()
+        uses: actions/upload-artifact@v4
+        with:
+          name: logs-full
           path: target/ci-logs
