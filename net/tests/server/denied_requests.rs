@@ -617,7 +617,6 @@ impl Stranger {
                 OF_GROUP,
                 one!(delete_share_group_offsets DeleteShareGroupOffsetsRequest { group_id: text("g") }),
             ),
-            other => panic!("{other} has no denial"),
         })
     }
 }
