@@ -27,7 +27,6 @@ use millrace_common::failure::Failure;
 use millrace_common::host::limits::{self, DescriptorBudget};
 use millrace_common::host::{Severity, ports};
 use millrace_common::lock;
-use millrace_common::preflight;
 use millrace_common::sockets::{self, Listeners};
 use millrace_http_admin as admin;
 use millrace_memory as memory;
@@ -121,7 +120,7 @@ pub fn run(settings: Settings, variables: &[String]) -> Result<(), Failure> {
 /// Logs the warnings; refuses where something stops us, naming all of it at once.
 fn check_host(config: &Config) -> Result<(), Failure> {
     let mut stops = Vec::new();
-    for finding in preflight::findings(config) {
+    for finding in millrace_common::preflight::findings(config) {
         match finding.severity {
             Severity::Fine => tracing::debug!("{}: {}", finding.item, finding.value),
             Severity::Warning => {
