@@ -318,9 +318,9 @@ def load(folder: Path = REQUESTS) -> list[Flow]:
 
 
 def served(table: str | None = None) -> dict[str, range]:
-    """The versions of each API that Millrace serves, from its own table."""
+    """The versions of each Kafka API that Millrace serves, from its own table. ManageCluster is Millrace's own API."""
     rows = re.findall(r"\b([A-Z]\w*) = \d+, .*, (\d+)\.\.=(\d+);", table or VERSIONS.read_text())
-    return {api: range(int(low), int(high) + 1) for api, low, high in rows}
+    return {api: range(int(low), int(high) + 1) for api, low, high in rows if api != "ManageCluster"}
 
 
 def older(versions: range, by: int) -> int:
