@@ -95,11 +95,18 @@ def test_java_produces_across_reauthentications_and_librdkafka_consumes(kdc, sit
         pytest.skip(str(missing))
     java = ["java", f"-Djava.security.krb5.conf={kdc.config}", "-cp", install.TOOLS_LIBS / "*", "org.apache.kafka.tools.ProducerPerformance"]
     config = properties(kdc, "Ingest/app1", f"bootstrap.servers={site.secure}")
-    done = attempt(*java, "--topic=orders", "--num-records=80", "--record-size=5", "--throughput=10", "--command-config", config, "--print-metrics")
-    assert any("successful-reauthentication-total" in line and float(line.split()[-1]) for line in done.stdout.splitlines()), done.stderr
+    produced = 0
+    # After a slow login the tool catches up with its rate, and may finish within one session.
+    for records in (80, 240, 480):
+        done = attempt(*java, "--topic=orders", f"--num-records={records}", "--record-size=5", "--throughput=10", "--command-config", config, "--print-metrics")
+        produced += records
+        if any("successful-reauthentication-total" in line and float(line.split()[-1]) for line in done.stdout.splitlines()):
+            break
+    else:
+        pytest.fail(f"no re-authentication: {done.stderr}")
     settings = ["security.protocol=SASL_PLAINTEXT", "sasl.kerberos.min.time.before.relogin=0", "broker.address.family=v4"]
     kcat = ["kcat", "-F", "/dev/null", "-Cqe", "-m", 60, "-t", "orders", "-b", site.secure, *(f"-X{setting}" for setting in settings)]
-    assert len(attempt(*kcat, KRB5CCNAME=ticket(kdc, "reader")).stdout.split()) == 80
+    assert len(attempt(*kcat, KRB5CCNAME=ticket(kdc, "reader")).stdout.split()) == produced
     assert 'authenticated principal="User:ingest" address=127.0.0.1 mechanism="GSSAPI"' in log(site)
 
 
