@@ -76,7 +76,7 @@ def test_identity(program):
 
 @step(Gate.FULL, 2400, Build.RELEASE, Build.OLD_RELEASE)
 def test_upgrade(program):
-    """rolling upgrade and rollback under load, from each release built from git history (needs git)"""
+    """rolling upgrade and rollback under load, from the previous release (needs git)"""
     # Its 8 MiB metadata commands stall an unoptimized broker for longer than a session.
     program("upgrade.py")
 
