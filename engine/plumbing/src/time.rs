@@ -56,8 +56,8 @@ pub fn parse_time(text: &str) -> Option<i64> {
 /// Milliseconds of a duration: whole numbers with units, as in `90s`, `1h30m`, `7 days` or `500ms`, or ISO 8601 (`PT1H30M`, `P7D`).
 /// Months and years have no fixed length, and are rejected.
 pub fn parse_duration(text: &str) -> Option<i64> {
-    // `1,500s` may have a fraction or thousands, and `12:30:00` may be a time of day.
-    if text.contains(['.', ',', ':']) {
+    // `1,500s` may have a fraction or thousands, `12:30:00` may be a time of day, and `+5m` suggests the future.
+    if text.contains(['.', ',', ':', '+']) {
         return None;
     }
     let span: Span = text.to_ascii_lowercase().parse().ok()?;
@@ -140,6 +140,7 @@ mod tests {
             ("90", None),
             ("s", None),
             ("-5s", None),
+            ("+5s", None),
             ("5s5s", None),
             ("1m1h", None),
             ("1.5h", None),
