@@ -1,6 +1,7 @@
 //! The marker file of a data directory in which `millrace adopt` is in progress. No broker starts on a directory that has it.
 
 use millrace_rt as rt;
+use millrace_rt::fs::unless_missing;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::io;
@@ -43,15 +44,12 @@ pub async fn interruption_error(data_dir: &Path) -> io::Result<Option<String>> {
 
 /// Reads the marker, if there is one.
 pub async fn read(data_dir: &Path) -> io::Result<Option<AdoptionMarker>> {
-    match rt::fs::read(&data_dir.join(MARKER), MARKER_BYTES_MAX).await {
-        Ok(bytes) => serde_json::from_slice(&bytes).map(Some).map_err(|e| {
-            let path = data_dir.join(MARKER);
-            io::Error::new(
-                io::ErrorKind::InvalidData,
-                format!("{}: {e}", path.display()),
-            )
-        }),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(error),
-    }
+    let path = data_dir.join(MARKER);
+    let Some(bytes) = unless_missing(rt::fs::read(&path, MARKER_BYTES_MAX).await)? else {
+        return Ok(None);
+    };
+    serde_json::from_slice(&bytes).map(Some).map_err(|error| {
+        let why = format!("{}: {error}", path.display());
+        io::Error::new(io::ErrorKind::InvalidData, why)
+    })
 }

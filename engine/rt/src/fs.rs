@@ -186,6 +186,19 @@ pub async fn list_dir(path: &Path) -> io::Result<Vec<DirEntry>> {
     })
 }
 
+/// Like [`list_dir`], with no entries for a missing directory.
+pub async fn list_if_exists(path: &Path) -> io::Result<Vec<DirEntry>> {
+    Ok(unless_missing(list_dir(path).await)?.unwrap_or_default())
+}
+
+/// Turns the error for a missing file or directory into `None`.
+pub fn unless_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        result => result.map(Some),
+    }
+}
+
 /// Whether something has this name.
 pub async fn exists(path: &Path) -> io::Result<bool> {
     dispatch!(|sim| sim.exists(path).await, |path| path.try_exists())

@@ -7,21 +7,13 @@ use super::start::StartError;
 use crate::shard::Shard;
 use crate::shard::config::EngineConfig;
 use millrace_rt as rt;
-use millrace_rt::fs::DirEntry;
+use millrace_rt::fs::list_if_exists;
 use millrace_storage::checkpoint::PARTS_DIR;
 use millrace_storage::journal::inventory;
 use millrace_storage::manifest::{DIRECTORY_FILE, Manifest};
 use std::io;
 use std::path::Path;
 use std::rc::Rc;
-
-/// The entries of a directory; none if it is missing.
-pub async fn list_if_exists(dir: &Path) -> io::Result<Vec<DirEntry>> {
-    match rt::fs::list_dir(dir).await {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
-        entries => entries,
-    }
-}
 
 pub async fn largest_journal_file(first_journal_root: &Path, old: &Manifest) -> io::Result<u64> {
     let mut largest = 0;

@@ -3,13 +3,13 @@
 //! A directory's content counts only if the manifest lists the directory. Any other directory of this node joins as a new one, and its
 //! content is set aside. That also makes adding a directory crash-safe.
 
-use super::directory::list_if_exists;
 use super::directory_file::DirectoryFile;
 use super::directory_paths::further_paths;
 use super::identity::DirectoryIdentity;
 use super::start::StartError;
 use crate::shard::config::EngineConfig;
 use millrace_meta::FeatureLevel;
+use millrace_rt::fs::list_if_exists;
 use millrace_rt::{self as rt, ResourceShortage};
 use millrace_storage::data_dirs::DataDirs;
 use millrace_storage::log::directory::SET_ASIDE_DIR;

@@ -7,6 +7,7 @@ use millrace_base::node_id::NodeId;
 use millrace_base::unreadable::read_file;
 use millrace_meta::{Image, offline};
 use millrace_rt as rt;
+use millrace_rt::fs::unless_missing;
 use millrace_storage::manifest::Manifest;
 use millrace_types::TopicId;
 use serde::{Deserialize, Serialize};
@@ -34,10 +35,8 @@ impl DirectoryIdentity {
     /// Reads the file; `None` if it is missing.
     pub async fn load(data_dir: &Path) -> io::Result<Option<DirectoryIdentity>> {
         let path = path(data_dir);
-        let bytes = match read_file(&path, BYTES_MAX).await {
-            Ok(bytes) => bytes,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            Err(error) => return Err(error),
+        let Some(bytes) = unless_missing(read_file(&path, BYTES_MAX).await)? else {
+            return Ok(None);
         };
         checked_json::decode(&bytes).map(Some).map_err(|error| {
             let why = format!(

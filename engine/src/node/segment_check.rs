@@ -2,8 +2,8 @@
 //! otherwise go unnoticed until a consumer or the scrubber reaches it. Also trims the other files to their segments, and finds missing
 //! indexes.
 
-use super::directory::list_if_exists;
 use crate::shard::Shard;
+use millrace_rt::fs::list_if_exists;
 use millrace_rt::{self as rt, Class};
 use millrace_storage::log::checksums::checksum_position;
 use millrace_storage::log::corruption::RepairStatus;

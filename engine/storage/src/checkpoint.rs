@@ -13,6 +13,7 @@ use crate::manifest::Manifest;
 use bytes::BufMut;
 use millrace_base::unreadable::read_file;
 use millrace_rt as rt;
+use millrace_rt::fs::unless_missing;
 use millrace_types::JournalSequence;
 use millrace_types::limits::PARTITIONS_MAX;
 use millrace_types::state_reader::StateReader;
@@ -95,9 +96,8 @@ impl Checkpoint {
     /// Whether the file or one of its parts is missing or fails its checksum, as opposed to a file of another release or journal.
     pub async fn is_lost(data_dir: &Path, manifest: &Manifest, shard: usize) -> io::Result<bool> {
         let path = Checkpoint::path(data_dir, manifest.generation, shard);
-        let bytes = match read_file(&path, BYTES_MAX).await {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(true),
-            bytes => bytes?,
+        let Some(bytes) = unless_missing(read_file(&path, BYTES_MAX).await)? else {
+            return Ok(true);
         };
         let Ok(body) = unseal(&bytes) else {
             return Ok(true);

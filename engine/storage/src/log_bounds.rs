@@ -9,6 +9,7 @@ use crate::journal::entry::{JournalId, body_crc};
 use bytes::BufMut;
 use millrace_base::unreadable::read_file;
 use millrace_rt as rt;
+use millrace_rt::fs::unless_missing;
 use millrace_types::limits::PARTITIONS_MAX;
 use millrace_types::state_reader::StateReader;
 use millrace_types::{Offset, PartitionId, TopicId};
@@ -69,10 +70,8 @@ impl LogBoundsFile {
 
 /// `None` if the file is corrupt or missing, as in a journal of an older release.
 pub async fn read(journal_dir: &Path, journal: JournalId) -> io::Result<Option<ShardBounds>> {
-    match read_file(&journal_dir.join(FILE_NAME), BYTES_MAX).await {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        bytes => Ok(decode(journal, &bytes?)),
-    }
+    let bytes = unless_missing(read_file(&journal_dir.join(FILE_NAME), BYTES_MAX).await)?;
+    Ok(bytes.and_then(|bytes| decode(journal, &bytes)))
 }
 
 fn bounds_of(state: &PartitionState) -> Option<(PartitionId, LogBounds)> {

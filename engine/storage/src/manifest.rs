@@ -6,6 +6,7 @@ use crate::journal::entry::JournalId;
 use millrace_base::unreadable::read_file;
 use millrace_meta::FeatureLevel;
 use millrace_rt as rt;
+use millrace_rt::fs::unless_missing;
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -144,10 +145,8 @@ impl Manifest {
     /// Reads the manifest of a data directory; None in a new one.
     pub async fn read(data_dir: &Path) -> io::Result<Option<Manifest>> {
         let path = Manifest::path(data_dir);
-        let bytes = match read_file(&path, BYTES_MAX).await {
-            Ok(bytes) => bytes,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            Err(error) => return Err(error),
+        let Some(bytes) = unless_missing(read_file(&path, BYTES_MAX).await)? else {
+            return Ok(None);
         };
         Manifest::decode(&bytes).map(Some).map_err(|why| {
             let advice = if checked_json(&bytes).is_err() {

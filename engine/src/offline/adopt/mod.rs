@@ -338,7 +338,8 @@ impl Target<'_> {
             .await?;
         let all = plan.topics.values().chain(coordinators.values());
         self.checkpoint(all, manifest, level).await?;
-        remove_if_there(&self.options.data_dir.join(NEW_LOGS_DIR)).await?;
+        let new_logs = self.options.data_dir.join(NEW_LOGS_DIR);
+        rt::fs::unless_missing(rt::fs::remove_dir_all(&new_logs).await)?;
         rt::fs::remove_file(&self.options.data_dir.join(MARKER)).await?;
         rt::fs::sync_dir(&self.options.data_dir).await?;
         if self.options.remove {
@@ -362,7 +363,7 @@ impl Target<'_> {
         existing: &ExistingState,
     ) -> Result<Topics, AdoptError> {
         let new_logs = self.options.data_dir.join(NEW_LOGS_DIR);
-        remove_if_there(&new_logs).await?;
+        rt::fs::unless_missing(rt::fs::remove_dir_all(&new_logs).await)?;
         let mut topics = Topics::new();
         for ((name, index), records) in new_logs::distribute(coordinators, &existing.counts()) {
             let from = new_logs.join(format!("{name}-{index}"));
@@ -489,13 +490,6 @@ fn exceeded_aborted(topics: &Topics, level: FeatureLevel) -> Vec<String> {
     problems
 }
 
-async fn remove_if_there(dir: &Path) -> io::Result<()> {
-    match rt::fs::remove_dir_all(dir).await {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-        Ok(()) | Err(_) => Ok(()),
-    }
-}
-
 /// Creates the files of one partition in the data directory.
 async fn place(
     dir: &Path,
@@ -504,7 +498,7 @@ async fn place(
 ) -> Result<(), AdoptError> {
     if !partition.appends {
         // Remove the remains of an interrupted attempt.
-        remove_if_there(dir).await?;
+        rt::fs::unless_missing(rt::fs::remove_dir_all(dir).await)?;
         rt::fs::create_dir_all(dir).await?;
         let identity = format!("version: 0\ntopic_id: {}\n", topic.id);
         rt::fs::write_atomic(&dir.join("partition.metadata"), identity.as_bytes()).await?;

@@ -2,13 +2,13 @@
 
 use super::Directories;
 use super::directory::check_permission;
-use super::verify::list;
 use crate::node::{StartError, Survey};
 use crate::shard::config::EngineConfig;
 use hashbrown::{HashMap, HashSet};
 use millrace_base::unreadable::read_file;
 use millrace_meta::{FeatureLevel, Image};
 use millrace_rt as rt;
+use millrace_rt::fs::list_if_exists;
 use millrace_storage::log::directory::{partition_of, read_topic_id};
 use millrace_storage::log::moves::is_move_directory;
 use millrace_storage::manifest::{DIRECTORY_FILE, Manifest};
@@ -81,7 +81,7 @@ impl Layout {
             Err(StartError::Refused(why)) => return Err(LayoutError::Refused(why)),
             Err(StartError::Storage(error)) => {
                 for dir in [&dirs.data.join("checkpoints"), &dirs.journals] {
-                    if let Err(cause) = list(dir).await {
+                    if let Err(cause) = list_if_exists(dir).await {
                         check_permission(dir, &cause)?;
                     }
                 }
@@ -129,7 +129,8 @@ impl Layout {
         roots.extend(self.present[1..].iter().map(|dir| dir.join("journal")));
         let mut paths = Vec::new();
         for root in roots {
-            paths.extend(list(&root).await?.iter().map(|e| root.join(&e.name)));
+            let entries = list_if_exists(&root).await?;
+            paths.extend(entries.iter().map(|e| root.join(&e.name)));
         }
         Ok(paths)
     }
@@ -140,7 +141,7 @@ impl Layout {
         let mut live: HashMap<PartitionId, usize> = HashMap::new();
         for data_dir in &self.present {
             let root = data_dir.join("topics");
-            for entry in list(&root).await? {
+            for entry in list_if_exists(&root).await? {
                 let path = root.join(&entry.name);
                 let kind = match partition_of(image, &entry.name).filter(|_| entry.is_dir) {
                     None if is_move_directory(&entry.name) => EntryKind::InterruptedMove,

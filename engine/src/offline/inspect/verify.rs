@@ -14,6 +14,7 @@ use hashbrown::{HashMap, HashSet};
 use millrace_meta::Image;
 use millrace_meta::offline::{self, OfflineMetadata};
 use millrace_rt as rt;
+use millrace_rt::fs::list_if_exists;
 use millrace_storage::checkpoint::Checkpoint;
 use millrace_storage::log::compact::swap::{self, SWAPS_DIR, SegmentSwap};
 use millrace_storage::log::directory::partition_exists;
@@ -161,7 +162,7 @@ impl Verifier<'_> {
         let (what, means) = match Manifest::read(&self.dirs.data).await {
             Ok(Some(manifest)) => return Ok(Some(manifest)),
             Ok(None) => {
-                let topics = list(&self.dirs.data.join("topics")).await?;
+                let topics = list_if_exists(&self.dirs.data.join("topics")).await?;
                 // All records may still be in the journals. A node that joins a cluster has topics before its first manifest.
                 let stored = offline::read(&self.dirs.data).await;
                 let identity = DirectoryIdentity::load(&self.dirs.data).await;
@@ -401,7 +402,7 @@ impl Verifier<'_> {
                 .push(Finding::new(Level::Leftover, &file, None, what).means(means));
         }
         let folder = self.dirs.data.join("checkpoints");
-        for entry in list(&folder).await? {
+        for entry in list_if_exists(&folder).await? {
             let ours = (0..manifest.journals.len())
                 .any(|n| entry.name == format!("g{}-s{n}", manifest.generation));
             let stranded_prefix = millrace_storage::log::stranded::name_prefix(manifest.generation);
@@ -555,13 +556,6 @@ pub fn name_of(image: &Image, id: PartitionId) -> String {
     match image.topic_by_id(id.topic) {
         Some(topic) => format!("{}-{}", topic.name, id.index),
         None => format!("{}-{}", id.topic, id.index),
-    }
-}
-
-pub(super) async fn list(dir: &std::path::Path) -> io::Result<Vec<rt::fs::DirEntry>> {
-    match rt::fs::list_dir(dir).await {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
-        other => other,
     }
 }
 

@@ -2,7 +2,7 @@
 
 use crate::replica::Replica;
 use crate::shard::Shard;
-use millrace_rt::fs::DirEntry;
+use millrace_rt::fs::list_if_exists;
 use millrace_rt::{self as rt, Mono, Semaphore};
 use millrace_storage::data_dirs::DataDirIndex;
 use millrace_storage::log::directory::SET_ASIDE_DIR;
@@ -68,13 +68,6 @@ pub struct SetAsideState {
     counted_at: RefCell<BTreeMap<(DataDirIndex, Area), Mono>>,
     /// Concurrent copies share one count.
     count_locks: RefCell<BTreeMap<DataDirIndex, Semaphore>>,
-}
-
-async fn list(dir: &Path) -> io::Result<Vec<DirEntry>> {
-    match rt::fs::list_dir(dir).await {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
-        entries => entries,
-    }
 }
 
 /// Includes a block for the file's directory, so that small files are bounded too.
@@ -175,8 +168,9 @@ impl<'a> SetAside<'a> {
             // Under the lock, so that no copy relies on a directory that another has yet to make durable.
             rt::fs::create_dir_all(&root).await?;
             let mut total = 0;
-            for entry in list(&root).await?.iter().filter(|entry| entry.is_dir) {
-                total += list(&root.join(&entry.name))
+            let entries = list_if_exists(&root).await?;
+            for entry in entries.iter().filter(|entry| entry.is_dir) {
+                total += list_if_exists(&root.join(&entry.name))
                     .await?
                     .iter()
                     .map(|file| disk_bytes(file.len))
@@ -221,7 +215,7 @@ impl<'a> SetAside<'a> {
                     rt::fs::remove_file(file).await?;
                 }
             }
-            if list(&self.path)
+            if list_if_exists(&self.path)
                 .await?
                 .iter()
                 .all(|file| file.name.ends_with(".tmp"))
@@ -247,7 +241,7 @@ pub(crate) async fn set_aside_warnings(shard: &Shard) -> Vec<String> {
     for dir in online_dirs(shard) {
         let root = Area::Discarded.path(shard, dir);
         let root = std::path::absolute(&root).unwrap_or(root);
-        match list(&root).await.map(|entries| entries.iter().filter(|entry| entry.is_dir).count()) {
+        match list_if_exists(&root).await.map(|entries| entries.iter().filter(|entry| entry.is_dir).count()) {
             Ok(0) => {}
             Ok(count) => warnings.push(format!(
                 "has set aside records of {count} replica(s) that their leaders lack, in {}. To get them back, run `millrace log dump \
@@ -277,7 +271,8 @@ pub(super) async fn run_expiry(shard: Rc<Shard>) {
 }
 
 async fn expire(shard: &Shard, root: &Path) -> io::Result<()> {
-    for entry in list(root).await?.iter().filter(|entry| entry.is_dir) {
+    let entries = list_if_exists(root).await?;
+    for entry in entries.iter().filter(|entry| entry.is_dir) {
         let Some(id) = entry
             .name
             .rsplit('.')
@@ -287,7 +282,7 @@ async fn expire(shard: &Shard, root: &Path) -> io::Result<()> {
             continue;
         };
         let dir = root.join(&entry.name);
-        let age_ms = match list(&dir).await?.last() {
+        let age_ms = match list_if_exists(&dir).await?.last() {
             Some(file) => {
                 shard.peer_board().expiry_wall_ms()
                     - rt::fs::modified_ms(&dir.join(&file.name)).await?

@@ -3,7 +3,7 @@
 //! Each file has an empty *marker* beside it, named `<number>.size-<bytes>`. The marker is created before the file's first commit and
 //! removed before the file. It needs no disk blocks, so a journal can still shrink on a full disk. Older releases ignore markers.
 
-use millrace_rt::fs::DirEntry;
+use millrace_rt::fs::{DirEntry, unless_missing};
 use millrace_rt::{self as rt, File, OpenOptions};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -42,10 +42,8 @@ pub fn is_recorded(file: &DirEntry, entries: &[DirEntry]) -> bool {
 
 /// Deletes a file and its marker, if it has one.
 pub async fn remove(file: &Path, bytes: u64) -> io::Result<()> {
-    match rt::fs::remove_file(&marker_path(file, bytes)).await {
-        Ok(()) => sync_parent(file).await?,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-        Err(error) => return Err(error),
+    if unless_missing(rt::fs::remove_file(&marker_path(file, bytes)).await)?.is_some() {
+        sync_parent(file).await?;
     }
     rt::fs::remove_file(file).await
 }

@@ -12,6 +12,7 @@ use super::file::JournalFile;
 use super::flush_policy::FlushPolicy;
 use super::inventory;
 use millrace_base::injected_bug::InjectedBug;
+use millrace_rt::fs::unless_missing;
 use millrace_rt::{self as rt, Class, FlushMethod, Mono, Notify, ResourceShortage};
 use millrace_types::JournalSequence;
 use millrace_types::limits::COMMIT_BYTES;
@@ -472,12 +473,8 @@ impl Ring {
     }
 
     async fn remove_partial(&self, path: &Path) {
-        match inventory::remove(path, self.config.file_bytes).await {
-            Ok(()) => {}
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            Err(error) => {
-                tracing::warn!(path = %path.display(), %error, "cannot remove a partially created journal file")
-            }
+        if let Err(error) = unless_missing(inventory::remove(path, self.config.file_bytes).await) {
+            tracing::warn!(path = %path.display(), %error, "cannot remove a partially created journal file");
         }
     }
 

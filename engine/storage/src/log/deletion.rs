@@ -266,10 +266,7 @@ impl SegmentDeleter<'_> {
         if self.log.status.is_deleted() || self.log.swaps.has_failed() {
             return Ok(());
         }
-        let entries = match rt::fs::list_dir(&self.log.dir.path()).await {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-            entries => entries?,
-        };
+        let entries = rt::fs::list_if_exists(&self.log.dir.path()).await?;
         let orphaned: Vec<Offset> = {
             let (state, dropped) = (self.log.state.borrow(), self.dropped.borrow());
             let is_known =

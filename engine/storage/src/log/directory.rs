@@ -7,6 +7,7 @@ use millrace_base::id_text;
 use millrace_base::unreadable::read_file;
 use millrace_meta::Image;
 use millrace_rt as rt;
+use millrace_rt::fs::unless_missing;
 use millrace_types::{PartitionId, TopicId};
 use std::collections::BTreeMap;
 use std::io;
@@ -159,12 +160,9 @@ pub fn parse_topic_id(bytes: &[u8]) -> Result<TopicId, String> {
 
 /// Reads the topic ID from a directory's `partition.metadata`; `None` if the file is missing or invalid.
 pub async fn read_topic_id(dir: &Path) -> io::Result<Option<TopicId>> {
-    match read_file(&dir.join(METADATA_FILE), METADATA_FILE_BYTES_MAX).await {
-        // A corrupt file names no topic.
-        Ok(bytes) => Ok(parse_topic_id(&bytes).ok()),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(error),
-    }
+    let read = read_file(&dir.join(METADATA_FILE), METADATA_FILE_BYTES_MAX).await;
+    // A corrupt file names no topic.
+    Ok(unless_missing(read)?.and_then(|bytes| parse_topic_id(&bytes).ok()))
 }
 
 /// Durably moves a directory from `topics/` to `set-aside/`.

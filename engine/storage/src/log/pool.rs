@@ -206,10 +206,7 @@ impl SegmentPool {
     /// Evicts the files that any shard of an earlier generation left behind.
     pub async fn evict_leftovers(&self) -> io::Result<()> {
         let location = self.location.get().expect("the pool is open");
-        let entries = match rt::fs::list_dir(&location.dir).await {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-            entries => entries?,
-        };
+        let entries = rt::fs::list_if_exists(&location.dir).await?;
         for entry in entries {
             if entry.name.ends_with(EXTENSION)
                 && !entry.name.starts_with(&location.generation_prefix)

@@ -29,10 +29,7 @@ async fn find_directory(data_dir: &Path, name: &SegmentName) -> io::Result<PathB
     }
     let renamed = format!("{}.", name.dir);
     for parent in [topics, data_dir.join(SET_ASIDE_DIR)] {
-        let entries = match rt::fs::list_dir(&parent).await {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
-            entries => entries?,
-        };
+        let entries = rt::fs::list_if_exists(&parent).await?;
         for entry in entries.iter().filter(|entry| entry.is_dir) {
             let is_candidate = entry.name == name.dir || entry.name.starts_with(&renamed);
             let dir = parent.join(&entry.name);

@@ -247,11 +247,7 @@ impl LogState {
 
 /// Deletes the segment files that `state` does not list, which a crash or a reset left behind, and any unfinished compaction output.
 pub async fn remove_unlisted_segments(dir: &Path, state: &PartitionState) -> io::Result<()> {
-    let entries = match rt::fs::list_dir(dir).await {
-        Ok(entries) => entries,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        Err(error) => return Err(error),
-    };
+    let entries = rt::fs::list_if_exists(dir).await?;
     for entry in entries {
         if entry.is_dir && entry.name == COMPACTED_DIR {
             remove_compacted_dir(dir).await?;

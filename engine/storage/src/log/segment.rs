@@ -14,6 +14,7 @@ use super::read_cache::{CachedFile, ReadCache};
 use super::read_cursors::ReadCursors;
 use millrace_base::injected_bug::InjectedBug;
 use millrace_base::unreadable::{LossyFile, blame_block, read_blocks, unreadable_block};
+use millrace_rt::fs::unless_missing;
 use millrace_rt::{
     self as rt, DirectBuf, File, OpenOptions, Overwritable, ReadBuf, Semaphore, join_all,
 };
@@ -689,11 +690,7 @@ pub fn base_of_file(name: &str) -> Option<Offset> {
 pub async fn remove_files(dir: &Path, base: Offset) -> io::Result<()> {
     let stem = dir.join(segment_stem(base));
     for extension in SEGMENT_EXTENSIONS {
-        match rt::fs::remove_file(&stem.with_extension(extension)).await {
-            Ok(()) => {}
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            Err(error) => return Err(error),
-        }
+        unless_missing(rt::fs::remove_file(&stem.with_extension(extension)).await)?;
     }
     Ok(())
 }

@@ -13,6 +13,7 @@ use crate::journal::entry::{
 use millrace_base::unreadable::read_file;
 use millrace_records::BatchHeader;
 use millrace_rt as rt;
+use millrace_rt::fs::unless_missing;
 use millrace_types::limits::JOURNAL_FILE_BYTES;
 use millrace_types::{JournalSequence, LeaderEpoch, Offset};
 use std::io;
@@ -55,11 +56,7 @@ impl StrandedFiles<'_> {
 
     /// Reads a file for [`StrandedFiles::decode`]; `None` after the last one.
     pub async fn read(&self, number: u64) -> io::Result<Option<Vec<u8>>> {
-        match read_file(&self.path(number), FILE_BYTES_MAX).await {
-            Ok(file) => Ok(Some(file)),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(error),
-        }
+        unless_missing(read_file(&self.path(number), FILE_BYTES_MAX).await)
     }
 
     /// Verifies the content of a file, and splits it into its entries.

@@ -5,10 +5,11 @@
 
 use super::batches::IntactBatches;
 use super::{Repair, file_of};
-use crate::offline::inspect::verify::{list, name_of};
+use crate::offline::inspect::verify::name_of;
 use hashbrown::HashMap;
 use millrace_base::unreadable::read_file;
 use millrace_rt as rt;
+use millrace_rt::fs::list_if_exists;
 use millrace_storage::checkpoint::{Checkpoint, PartitionState, SegmentState};
 use millrace_storage::journal::entry::EntryKind;
 use millrace_storage::journal::recover::JournalScan;
@@ -172,7 +173,7 @@ impl Repair<'_> {
         start: Option<ReplayStart>,
     ) -> io::Result<PartitionState> {
         let (truncation_generation, limit) = start.unwrap_or((0, Offset::MAX));
-        let files = list(dir).await?;
+        let files = list_if_exists(dir).await?;
         let mut bases: Vec<Offset> = files
             .iter()
             .filter_map(|entry| base_of_log(&entry.name))

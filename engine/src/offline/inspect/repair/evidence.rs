@@ -4,6 +4,7 @@
 //! A file is changed only after its backup is durable.
 
 use millrace_base::unreadable::LossyFile;
+use millrace_rt::fs::unless_missing;
 use millrace_rt::{self as rt, DirectBuf, File, OpenOptions};
 use millrace_types::limits::{BLOCK_BYTES, IO_BYTES_MAX};
 use std::io;
@@ -67,10 +68,8 @@ impl Evidence {
 
     /// Copies a file durably, with noise for its unreadable blocks. A missing file needs no copy.
     pub async fn copy(&self, file: &Path) -> io::Result<()> {
-        let from = match LossyFile::open(file).await {
-            Ok(from) => from,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-            Err(error) => return Err(error),
+        let Some(from) = unless_missing(LossyFile::open(file).await)? else {
+            return Ok(());
         };
         let to_path = self.backup_path(file).await?;
         if rt::fs::exists(&to_path).await? {
@@ -104,11 +103,7 @@ impl Evidence {
 
     /// Copies all files of a directory.
     pub async fn copy_all(&self, dir: &Path) -> io::Result<()> {
-        let entries = match rt::fs::list_dir(dir).await {
-            Ok(entries) => entries,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-            Err(error) => return Err(error),
-        };
+        let entries = rt::fs::list_if_exists(dir).await?;
         for entry in entries.iter().filter(|e| !e.is_dir) {
             self.copy(&dir.join(&entry.name)).await?;
         }

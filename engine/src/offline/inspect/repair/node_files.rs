@@ -6,10 +6,11 @@ use super::RepairError;
 use super::evidence::Evidence;
 use crate::node::{DirectoryFile, DirectoryIdentity};
 use crate::offline::inspect::Directories;
-use crate::offline::inspect::verify::{list, name_of};
+use crate::offline::inspect::verify::name_of;
 use millrace_meta::Image;
 use millrace_meta::offline::OfflineMetadata;
 use millrace_rt as rt;
+use millrace_rt::fs::list_if_exists;
 use millrace_storage::checkpoint::Checkpoint;
 use millrace_storage::log::corruption::is_corruption;
 use millrace_storage::log::directory::partition_exists;
@@ -138,7 +139,7 @@ async fn derive_manifest(dirs: &Directories, image: &Image) -> io::Result<Manife
     let mut partition_dirs = BTreeSet::new();
     for data_dir in manifest.data_dirs(&dirs.data) {
         partition_dirs.extend(
-            list(&data_dir.join("topics"))
+            list_if_exists(&data_dir.join("topics"))
                 .await?
                 .into_iter()
                 .map(|entry| entry.name),
@@ -192,7 +193,7 @@ async fn names_in(dir: &Path) -> io::Result<BTreeSet<(u64, usize)>> {
         let (generation, shard) = name.strip_prefix('g')?.split_once("-s")?;
         Some((generation.parse().ok()?, shard.parse().ok()?))
     };
-    Ok(list(dir)
+    Ok(list_if_exists(dir)
         .await?
         .iter()
         .filter_map(|entry| parse(&entry.name))

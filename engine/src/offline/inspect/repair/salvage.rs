@@ -7,11 +7,12 @@ use super::kept_journal::{KeptBatch, KeptJournal};
 use super::{Repair, file_of, find_corruption};
 use crate::node::{CORRUPT_MARKER, mark_corrupt_journal};
 use crate::offline::inspect::layout::is_damaged_journal;
-use crate::offline::inspect::verify::{has_other_replicas, list, name_of};
+use crate::offline::inspect::verify::{has_other_replicas, name_of};
 use crate::offline::inspect::{Finding, Subject};
 use hashbrown::HashMap;
 use millrace_records::{BatchHeader, build, control, stamp};
 use millrace_rt as rt;
+use millrace_rt::fs::list_if_exists;
 use millrace_storage::checkpoint::{Checkpoint, PartitionState, SegmentState};
 use millrace_storage::log::aborted::inline_offline;
 use millrace_storage::log::compact::rewrite::SegmentBuilder;
@@ -263,7 +264,7 @@ impl Repair<'_> {
                 self.dir(id).await?,
                 resumes.get(&id).copied().unwrap_or(Offset::ZERO),
             );
-            for entry in list(&dir)
+            for entry in list_if_exists(&dir)
                 .await?
                 .iter()
                 .filter(|entry| base_of_log(&entry.name) >= Some(resume))

@@ -87,10 +87,8 @@ impl Aborted<'_> {
     }
 
     async fn stored_names(self) -> io::Result<BTreeSet<String>> {
-        match rt::fs::list_dir(&self.log.dir.path().join(ABORTED_DIR)).await {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(BTreeSet::new()),
-            entries => Ok(entries?.into_iter().map(|entry| entry.name).collect()),
-        }
+        let entries = rt::fs::list_if_exists(&self.log.dir.path().join(ABORTED_DIR)).await?;
+        Ok(entries.into_iter().map(|entry| entry.name).collect())
     }
 
     /// Does nothing if the step is no longer due. Returns false if the log's files must not be touched. A rebuild calls `after_read` for each

@@ -9,6 +9,7 @@ use crate::log::state::{PartitionState, SegmentState};
 use bytes::BufMut;
 use millrace_base::unreadable::read_file;
 use millrace_rt as rt;
+use millrace_rt::fs::unless_missing;
 use millrace_types::state_reader::StateReader;
 use millrace_types::{Offset, PartitionId, TopicId};
 use std::collections::BTreeSet;
@@ -57,12 +58,9 @@ impl SegmentSwap {
         let mut moved = false;
         for extension in SEGMENT_EXTENSIONS {
             let from = aside.join(&stem).with_extension(extension);
-            match rt::fs::rename(&from, &dir.join(&stem).with_extension(extension)).await {
-                Ok(()) => moved = true,
-                // An earlier attempt moved the file before a crash.
-                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                Err(error) => return Err(error),
-            }
+            let to = dir.join(&stem).with_extension(extension);
+            // An earlier attempt moved the file before a crash.
+            moved |= unless_missing(rt::fs::rename(&from, &to).await)?.is_some();
         }
         for base in &self.old[1..] {
             remove_files(dir, *base).await?;
@@ -165,11 +163,7 @@ impl SegmentSwap {
 /// Reads all swap files below a data directory.
 pub async fn read_pending_swaps(data_dir: &Path) -> io::Result<Vec<(PathBuf, SegmentSwap)>> {
     let dir = data_dir.join(SWAPS_DIR);
-    let entries = match rt::fs::list_dir(&dir).await {
-        Ok(entries) => entries,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-        Err(error) => return Err(error),
-    };
+    let entries = rt::fs::list_if_exists(&dir).await?;
     let mut found = Vec::new();
     for entry in entries.iter().filter(|e| !e.name.ends_with(".tmp")) {
         let path = dir.join(&entry.name);
@@ -198,11 +192,7 @@ pub async fn probe(data_dir: &Path, shard: usize) -> io::Result<()> {
 /// Durably deletes swap files, once a checkpoint lists the new segments.
 pub async fn remove_swap_files(data_dir: &Path, files: &[PathBuf]) -> io::Result<()> {
     for file in files {
-        match rt::fs::remove_file(file).await {
-            Ok(()) => {}
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            Err(error) => return Err(error),
-        }
+        unless_missing(rt::fs::remove_file(file).await)?;
     }
     match files {
         [] => Ok(()),
@@ -212,10 +202,7 @@ pub async fn remove_swap_files(data_dir: &Path, files: &[PathBuf]) -> io::Result
 
 /// Deletes the remains of a compaction that was interrupted before its swap.
 pub async fn remove_compacted_dir(dir: &Path) -> io::Result<()> {
-    match rt::fs::remove_dir_all(&dir.join(COMPACTED_DIR)).await {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        done => done,
-    }
+    unless_missing(rt::fs::remove_dir_all(&dir.join(COMPACTED_DIR)).await).map(drop)
 }
 
 #[cfg(test)]

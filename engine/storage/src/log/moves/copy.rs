@@ -3,9 +3,7 @@
 //! Journal-only batches are not copied: writeback puts them into the new directory after the switch. The log must not be compacted during
 //! the copy. A truncation or reset restarts the copy.
 
-use super::{
-    FUTURE_SUFFIX, MoveError, PLACEMENT_FILE, moved_dir, read_placement, remove_dir, unless_missing,
-};
+use super::{FUTURE_SUFFIX, MoveError, PLACEMENT_FILE, moved_dir, read_placement, remove_dir};
 use crate::log::aborted::ABORTED_DIR;
 use crate::log::directory::{METADATA_FILE, partition_metadata, with_suffix};
 use crate::log::index::{base_of_log, segment_stem};
@@ -13,6 +11,7 @@ use crate::log::segment::{SegmentFiles, remove_files};
 use crate::log::{PartitionLog, Segment};
 use millrace_base::injected_bug::InjectedBug;
 use millrace_base::unreadable::read_file;
+use millrace_rt::fs::unless_missing;
 use millrace_rt::{self as rt, DirectBuf, File, OpenOptions};
 use millrace_types::Offset;
 use millrace_types::limits::{BLOCK_BYTES, IO_BYTES_MAX};

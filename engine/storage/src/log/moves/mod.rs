@@ -19,6 +19,7 @@ use super::directory::{deleted_dir, has_valid_length, parent, with_suffix};
 use millrace_base::id_text;
 use millrace_base::unreadable::read_file;
 use millrace_rt as rt;
+use millrace_rt::fs::unless_missing;
 use millrace_types::TopicId;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -96,13 +97,6 @@ async fn remove_dir(dir: &Path) -> io::Result<()> {
         rt::fs::sync_dir(parent(dir)).await?;
     }
     Ok(())
-}
-
-fn unless_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
-    match result {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        result => result.map(Some),
-    }
 }
 
 #[cfg(test)]

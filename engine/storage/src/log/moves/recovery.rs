@@ -2,10 +2,11 @@
 
 use super::{
     FUTURE_SUFFIX, MOVED_SUFFIX, is_move_directory, parse_name, read_placement, remove_dir,
-    remove_moved, unless_missing,
+    remove_moved,
 };
 use crate::log::directory::{METADATA_FILE, move_aside, parent, read_topic_id};
 use millrace_rt as rt;
+use millrace_rt::fs::unless_missing;
 use millrace_types::TopicId;
 use std::collections::BTreeMap;
 use std::io;

@@ -1,8 +1,9 @@
 //! Commits a move: renames the source and the copy, and switches the log to the copy.
 
-use super::{FutureLog, MoveError, moved_dir, unless_missing};
+use super::{FutureLog, MoveError, moved_dir};
 use crate::data_dirs::DataDirIndex;
 use crate::log::directory::{move_aside, parent};
+use millrace_rt::fs::unless_missing;
 use millrace_rt::{self as rt, ResourceShortage};
 use std::io;
 use std::path::Path;
