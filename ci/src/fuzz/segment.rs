@@ -68,7 +68,7 @@ fn sums(log: &[u8]) -> Vec<u8> {
 /// Batches are told apart in the same way however the bytes come.
 fn walk(log: &[u8]) {
     let walked = |step: usize| {
-        let mut walker = Walker::new();
+        let mut walker = Walker::default();
         let mut seen: Vec<Seen> = Vec::new();
         for part in log.chunks(step) {
             walker.feed(part, |s| seen.push(s));

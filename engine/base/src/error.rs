@@ -140,27 +140,18 @@ impl PartitionError {
 }
 
 /// The limit that a batch exceeds.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum SizeLimit {
+    #[error("max.message.bytes")]
     Topic,
+    #[error("segment.bytes")]
     Segment,
     /// The broker's own limit, which no topic can raise.
+    #[error("this broker's journal limit, which applies regardless of max.message.bytes:")]
     Journal,
     /// The limit of the replica with the least memory.
+    #[error("the limit of the replica with the least --memory per shard:")]
     Replica,
-}
-
-impl fmt::Display for SizeLimit {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            SizeLimit::Topic => "max.message.bytes",
-            SizeLimit::Segment => "segment.bytes",
-            SizeLimit::Replica => "the limit of the replica with the least --memory per shard:",
-            SizeLimit::Journal => {
-                "this broker's journal limit, which applies regardless of max.message.bytes:"
-            }
-        })
-    }
 }
 
 /// Why a topic rejects a record.

@@ -92,6 +92,7 @@ struct Group {
     flags: Flags,
 }
 
+#[derive(Default)]
 struct Translator<'a> {
     rest: &'a str,
     out: String,
@@ -109,11 +110,7 @@ impl<'a> Translator<'a> {
         Translator {
             rest: text,
             out: String::with_capacity(2 * text.len()),
-            groups: Vec::new(),
-            names: BTreeSet::new(),
-            flags: Flags::default(),
-            new_flags: false,
-            item: None,
+            ..Translator::default()
         }
     }
 

@@ -28,6 +28,7 @@ use std::io;
 use std::rc::Rc;
 
 /// The state of replaying one old journal for the partitions that this shard owns.
+#[derive(Default)]
 struct Replay {
     states: BTreeMap<PartitionId, PartitionState>,
     /// Partitions whose files were restored to their checkpoint.
@@ -182,11 +183,7 @@ impl<'a> Recovery<'a> {
             seen_partitions: states.keys().copied().collect(),
             log_starts: states.values().map(|s| (s.id, s.log_start)).collect(),
             states,
-            restored: BTreeSet::new(),
-            carry_overs: BTreeMap::new(),
-            truncated: BTreeSet::new(),
-            proven_complete: BTreeSet::new(),
-            replayed_entries: 0,
+            ..Replay::default()
         };
         for index in (0..scan.commit_count()).filter(|index| !scan.has_only_batches(*index)) {
             self.prescan_commit(&scan.commit(index).await?, &mut replay);

@@ -207,11 +207,9 @@ fn build_tls_configs(pem: &[u8]) -> Result<TlsConfigs, IdentityError> {
     let (roots, provider) = (Arc::new(roots), Arc::new(provider()));
     let server_verifier =
         WebPkiServerVerifier::builder_with_provider(roots.clone(), provider.clone());
-    let server_verifier = server_verifier.build().map_err(identity_error)?;
+    let server_verifier = server_verifier.build().map_err(unusable)?;
     let client_verifier = WebPkiClientVerifier::builder_with_provider(roots, provider.clone());
-    let client_verifier = Arc::new(NodeCertVerifier(
-        client_verifier.build().map_err(identity_error)?,
-    ));
+    let client_verifier = Arc::new(NodeCertVerifier(client_verifier.build().map_err(unusable)?));
     // Other nodes trust the same CAs, so they will reach the same result.
     let now = UnixTime::now();
     let checked = server_verifier.verify_server_cert(own, authorities, &node_name(), &[], now);
@@ -246,31 +244,16 @@ fn build_tls_configs(pem: &[u8]) -> Result<TlsConfigs, IdentityError> {
     })
 }
 
-fn identity_error(error: impl Into<RustlsError>) -> IdentityError {
-    match error.into() {
-        RustlsError::Tls(Error::InconsistentKeys(_)) => IdentityError::OtherKey,
-        RustlsError::Tls(Error::InvalidCertificate(why)) => IdentityError::Refused(explain(&why)),
-        RustlsError::Tls(other) => IdentityError::Refused(format!("cannot be used: {other}")),
-        RustlsError::Verifier(other) => IdentityError::Refused(format!("cannot be used: {other}")),
+fn identity_error(error: Error) -> IdentityError {
+    match error {
+        Error::InconsistentKeys(_) => IdentityError::OtherKey,
+        Error::InvalidCertificate(why) => IdentityError::Refused(explain(&why)),
+        other => unusable(other),
     }
 }
 
-/// An error from rustls.
-enum RustlsError {
-    Tls(Error),
-    Verifier(rustls::server::VerifierBuilderError),
-}
-
-impl From<Error> for RustlsError {
-    fn from(error: Error) -> RustlsError {
-        RustlsError::Tls(error)
-    }
-}
-
-impl From<rustls::server::VerifierBuilderError> for RustlsError {
-    fn from(error: rustls::server::VerifierBuilderError) -> RustlsError {
-        RustlsError::Verifier(error)
-    }
+fn unusable(error: impl fmt::Display) -> IdentityError {
+    IdentityError::Refused(format!("cannot be used: {error}"))
 }
 
 /// Whether a key needs a password, in either of the forms of OpenSSL.

@@ -7,7 +7,6 @@ use millrace_tier::bucket::Bucket;
 use millrace_types::{Offset, PartitionId};
 use std::cell::Cell;
 use std::collections::BTreeMap;
-use std::panic::RefUnwindSafe;
 use std::rc::Rc;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
@@ -19,9 +18,6 @@ pub struct TierBoard {
     pub options: OnceLock<Arc<TierOptions>>,
     local_starts: Mutex<BTreeMap<PartitionId, Offset>>,
 }
-
-// `Mailboxes` was released as unwind safe. The options are set once, and the map has a lock that poisons.
-impl RefUnwindSafe for TierBoard {}
 
 impl TierBoard {
     /// The recent local start of each tiered partition that this node leads.

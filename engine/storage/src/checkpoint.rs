@@ -119,7 +119,7 @@ impl Checkpoint {
 
     fn pieces(&self) -> Pieces {
         let formats = self.partitions.iter().map(PartitionState::format);
-        let (format, mut pieces) = (formats.max().unwrap_or(FORMAT), Pieces::new());
+        let (format, mut pieces) = (formats.max().unwrap_or(FORMAT), Pieces::default());
         let out = pieces.begin(Section::Header, 0);
         out.put_u32_le(MAGIC);
         out.put_u32_le(format);

@@ -9,6 +9,7 @@ use std::future::Future;
 use std::rc::Rc;
 
 /// The budget and its use, in bytes.
+#[derive(Default)]
 pub struct ResponseMemory {
     max: u64,
     used: Cell<u64>,
@@ -66,11 +67,7 @@ impl ResponseMemory {
     pub fn new(max: u64) -> Rc<ResponseMemory> {
         Rc::new(ResponseMemory {
             max,
-            used: Cell::new(0),
-            small: Cell::new(0),
-            freed: Notify::new(),
-            waiting: Cell::new(0),
-            waiter_added: Notify::new(),
+            ..ResponseMemory::default()
         })
     }
 

@@ -417,7 +417,7 @@ async fn segment(
     };
     walk.newest = MaxTimestamp::none(base);
     let mut index = SegmentIndex::default();
-    let mut walker = Walker::new();
+    let mut walker = Walker::default();
     let file = File::open(&path, OpenOptions::new().read(true))
         .await
         .map_err(failed)?;

@@ -277,7 +277,7 @@ impl Checker<'_> {
     ) -> io::Result<()> {
         let path = self.expected.path("log");
         let bytes = self.expected.bytes;
-        let mut walker = Walker::new();
+        let mut walker = Walker::default();
         let mut position = 0;
         while position < bytes {
             let read = match log.read(position, IO_BYTES_MAX).await {

@@ -24,6 +24,7 @@ struct Body {
     left: usize,
 }
 
+#[derive(Default)]
 pub struct Walker {
     /// Position of the current batch.
     position: u64,
@@ -32,22 +33,7 @@ pub struct Walker {
     lost: bool,
 }
 
-impl Default for Walker {
-    fn default() -> Walker {
-        Walker::new()
-    }
-}
-
 impl Walker {
-    pub fn new() -> Walker {
-        Walker {
-            position: 0,
-            head: Vec::with_capacity(BATCH_HEADER_BYTES),
-            body: None,
-            lost: false,
-        }
-    }
-
     /// Processes the next bytes of the segment.
     pub fn feed(&mut self, mut bytes: &[u8], mut see: impl FnMut(Seen)) {
         while !bytes.is_empty() && !self.lost {
@@ -122,7 +108,7 @@ mod tests {
     use millrace_records::build;
 
     fn walk(bytes: &[u8], step: usize) -> (Vec<Seen>, Option<u64>) {
-        let mut walker = Walker::new();
+        let mut walker = Walker::default();
         let mut seen = Vec::new();
         for part in bytes.chunks(step) {
             walker.feed(part, |s| seen.push(s));

@@ -46,7 +46,7 @@ impl Rpc for ReadHistory {
     }
 
     async fn handle(self, shard: Rc<Shard>) -> Self::Response {
-        let mut pieces = Pieces::new();
+        let mut pieces = Pieces::default();
         self.leader(&shard)?
             .log
             .history_below(self.below)

@@ -69,19 +69,15 @@ pub struct Pieces {
 
 impl Default for Pieces {
     fn default() -> Pieces {
-        Pieces::new()
-    }
-}
-
-impl Pieces {
-    pub fn new() -> Pieces {
         Pieces {
             partition: PartitionId::new(TopicId([0; 16]), i32::MIN),
             starts: Vec::new(),
             own: Vec::new(),
         }
     }
+}
 
+impl Pieces {
     /// Sets the partition of the following pieces.
     pub(crate) fn begin_partition(&mut self, id: PartitionId) {
         self.partition = id;

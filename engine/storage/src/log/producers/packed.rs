@@ -454,7 +454,7 @@ mod tests {
     }
 
     fn encoded(packed: &PackedProducers) -> Vec<u8> {
-        let mut pieces = Pieces::new();
+        let mut pieces = Pieces::default();
         packed.encode(&mut pieces);
         pieces.to_vec()
     }

@@ -6,6 +6,7 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
 /// The state of a log's *swaps*: compaction swaps in rewritten segments, and a move switches directories.
+#[derive(Default)]
 pub struct SwapState {
     version: Cell<u64>,
     has_failed: Cell<bool>,
@@ -14,17 +15,6 @@ pub struct SwapState {
     /// The offset at which replay resumes after the latest durable checkpoint, which lists all segments below it. Zero if the log has
     /// been truncated since.
     checkpoint_offset: Cell<Offset>,
-}
-
-impl Default for SwapState {
-    fn default() -> SwapState {
-        SwapState {
-            version: Cell::new(0),
-            has_failed: Cell::new(false),
-            retained_files: RefCell::default(),
-            checkpoint_offset: Cell::new(Offset::ZERO),
-        }
-    }
 }
 
 impl SwapState {
