@@ -341,9 +341,5 @@ pub fn put_tagged_fields(fields: &[(u32, &[u8])], out: &mut BytesMut) {
 
 /// The longest prefix of a string that a record can hold.
 fn truncate_to_fit(text: &str) -> &str {
-    let mut length = text.len().min(STRING_BYTES_MAX);
-    while !text.is_char_boundary(length) {
-        length -= 1;
-    }
-    &text[..length]
+    &text[..text.floor_char_boundary(STRING_BYTES_MAX)]
 }

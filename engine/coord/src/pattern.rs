@@ -279,11 +279,7 @@ impl<'a> Translator<'a> {
         let is_word = |b: u8| b.is_ascii_alphanumeric() || b == b'_';
         let is_name = !name.is_empty() && name.bytes().all(is_word);
         self.rest = rest;
-        if is_name && self.names.insert(name) {
-            Ok(())
-        } else {
-            Err(invalid)
-        }
+        (is_name && self.names.insert(name)).ok_or(invalid)
     }
 
     /// Reads the flags after `(?`. True if they begin a group, false if they apply to the rest of the current one.

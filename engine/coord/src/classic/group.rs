@@ -207,11 +207,9 @@ impl ClassicGroup {
         instance: Option<&str>,
     ) -> Result<(), GroupError> {
         check_instance(&self.instances, member, instance)?;
-        if self.members.contains_key(member) {
-            Ok(())
-        } else {
-            Err(GroupError::UnknownMemberId)
-        }
+        self.members
+            .contains_key(member)
+            .ok_or(GroupError::UnknownMemberId)
     }
 
     pub fn add_member(&mut self, id: String, member: ClassicMember, protocol_type: &str) {

@@ -381,10 +381,6 @@ impl ClassicGroup {
             return Ok(());
         }
         self.check_member(&by.member, by.instance.as_deref())?;
-        if by.generation == self.generation {
-            Ok(())
-        } else {
-            Err(GroupError::IllegalGeneration)
-        }
+        (by.generation == self.generation).ok_or(GroupError::IllegalGeneration)
     }
 }

@@ -138,11 +138,7 @@ impl GroupCoordinator {
         if !is_known && !request.member.is_empty() {
             return Err(GroupError::UnknownMemberId);
         }
-        if self.admits(is_known) {
-            Ok(())
-        } else {
-            Err(GroupError::NotAvailable)
-        }
+        self.admits(is_known).ok_or(GroupError::NotAvailable)
     }
 
     /// Replies to the token, immediately or in a later step.

@@ -95,13 +95,7 @@ impl Group {
                 None => self.offsets.apply(&o.topic, o.partition, Some(value)),
             }
         }
-        let result = |o: &OffsetToCommit| {
-            if fits(o) {
-                Ok(())
-            } else {
-                Err(GroupError::OffsetMetadataTooLarge)
-            }
-        };
+        let result = |o: &OffsetToCommit| fits(o).ok_or(GroupError::OffsetMetadataTooLarge);
         (request.offsets.iter().map(result).collect(), begin)
     }
 

@@ -102,11 +102,7 @@ impl<K: Ord> CurrentAssignment<K> {
         let missed_response = epoch < self.epoch
             && epoch == self.previous_epoch
             && owned.is_some_and(|owned| owned.iter().all(is_assigned));
-        if epoch == self.epoch || restarts || missed_response {
-            Ok(())
-        } else {
-            Err(GroupError::FencedMemberEpoch)
-        }
+        (epoch == self.epoch || restarts || missed_response).ok_or(GroupError::FencedMemberEpoch)
     }
 
     /// A commit with an older epoch is valid if the member has held each of its partitions since then. `assigned_at` has the

@@ -119,11 +119,8 @@ impl ShareGroup {
             (LEAVING_EPOCH, Some(_)) => Ok(()),
             (epoch, Some(member)) => {
                 let current = &member.current;
-                if epoch == current.epoch || epoch == current.previous_epoch {
-                    Ok(())
-                } else {
-                    Err(ShareError::FencedMemberEpoch)
-                }
+                (epoch == current.epoch || epoch == current.previous_epoch)
+                    .ok_or(ShareError::FencedMemberEpoch)
             }
         }
     }

@@ -41,11 +41,9 @@ impl StreamsGroup {
                 offset.partition,
             )
         };
-        if current.accepts_commit(by.generation, offsets.iter().map(assigned_at)) {
-            Ok(())
-        } else {
-            Err(GroupError::StaleMemberEpoch)
-        }
+        current
+            .accepts_commit(by.generation, offsets.iter().map(assigned_at))
+            .ok_or(GroupError::StaleMemberEpoch)
     }
 
     pub fn validate_fetch(&self, member: Option<&str>, epoch: i32) -> Result<(), GroupError> {

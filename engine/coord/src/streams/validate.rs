@@ -13,11 +13,7 @@ use millrace_types::limits::{
 pub const SUBTOPOLOGY_ID_BYTES_MAX: usize = 128;
 
 fn require(holds: bool, message: &str) -> Result<(), StreamsError> {
-    if holds {
-        Ok(())
-    } else {
-        Err(StreamsError::InvalidRequest(message.to_owned()))
-    }
+    holds.ok_or_else(|| StreamsError::InvalidRequest(message.to_owned()))
 }
 
 impl StreamsHeartbeat {

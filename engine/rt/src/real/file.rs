@@ -272,11 +272,8 @@ impl RealFile {
 
     pub(crate) fn extend_lock_to(&self, other: &RealFile) -> io::Result<()> {
         set_lock(self.as_raw_fd(), libc::F_UNLCK, SECOND_LOCK_START)?;
-        if set_lock(other.as_raw_fd(), libc::F_WRLCK, SECOND_LOCK_START)? {
-            Ok(())
-        } else {
-            Err(io::Error::other("the file is locked by another descriptor"))
-        }
+        set_lock(other.as_raw_fd(), libc::F_WRLCK, SECOND_LOCK_START)?
+            .ok_or_else(|| io::Error::other("the file is locked by another descriptor"))
     }
 
     pub(crate) async fn close(self) -> io::Result<()> {

@@ -206,11 +206,7 @@ impl ImportStamps {
             .entry((request.partition, request.mirror.clone()))
             .or_default();
         *newest = request.stamp.max(*newest);
-        if *newest == request.stamp {
-            Ok(())
-        } else {
-            Err("newer offsets have been copied meanwhile".into())
-        }
+        (*newest == request.stamp).ok_or_else(|| "newer offsets have been copied meanwhile".into())
     }
 }
 

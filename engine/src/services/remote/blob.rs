@@ -56,9 +56,7 @@ pub(super) fn attach(blobs: Vec<&mut Blob>, mut payload: Bytes) -> Result<(), &'
         }
         blob.0 = payload.split_to(LENGTH_BYTES + len).slice(LENGTH_BYTES..);
     }
-    if payload.is_empty() {
-        Ok(())
-    } else {
-        Err("the payload has bytes after the last blob")
-    }
+    payload
+        .is_empty()
+        .ok_or("the payload has bytes after the last blob")
 }

@@ -246,11 +246,7 @@ impl Disk {
 
     /// Fails with EXDEV unless `entry` is on the device of `dir`.
     pub(super) fn check_same_device(&self, entry: Entry, dir: Ino) -> io::Result<()> {
-        if self.device_of(entry) == self.devices.of_directory(dir) {
-            Ok(())
-        } else {
-            Err(errno(libc::EXDEV))
-        }
+        (self.device_of(entry) == self.devices.of_directory(dir)).ok_or_else(|| errno(libc::EXDEV))
     }
 
     /// Makes all changes of names on a device durable.
