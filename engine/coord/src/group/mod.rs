@@ -93,10 +93,7 @@ impl Group {
         }
         match &mut self.kind {
             GroupKind::Share(group) => Ok(group),
-            GroupKind::Empty
-            | GroupKind::Classic(_)
-            | GroupKind::Consumer(_)
-            | GroupKind::Streams(_) => Err(ShareError::GroupIdNotFound),
+            _ => Err(ShareError::GroupIdNotFound),
         }
     }
 
@@ -113,10 +110,7 @@ impl Group {
         };
         match &mut self.kind {
             GroupKind::Classic(group) => group.replay(value, now_ms),
-            GroupKind::Empty
-            | GroupKind::Consumer(_)
-            | GroupKind::Share(_)
-            | GroupKind::Streams(_) => {
+            _ => {
                 let mut group = ClassicGroup::new(&self.id, value.state_ms);
                 group.replay(value, now_ms);
                 self.kind = GroupKind::Classic(Box::new(group));
@@ -136,15 +130,8 @@ impl Group {
                 self.kind = GroupKind::Empty;
             }
             GroupKind::Consumer(group) => group.replay(record, now_ms, config),
-            GroupKind::Empty
-            | GroupKind::Classic(_)
-            | GroupKind::Share(_)
-            | GroupKind::Streams(_)
-                if record.is_tombstone() => {}
-            GroupKind::Empty
-            | GroupKind::Classic(_)
-            | GroupKind::Share(_)
-            | GroupKind::Streams(_) => {
+            _ if record.is_tombstone() => {}
+            _ => {
                 let mut group = ConsumerGroup::new(&self.id);
                 group.replay(record, now_ms, config);
                 self.kind = GroupKind::Consumer(Box::new(group));
@@ -166,15 +153,8 @@ impl Group {
                     self.kind = GroupKind::Empty;
                 }
             }
-            GroupKind::Empty
-            | GroupKind::Classic(_)
-            | GroupKind::Consumer(_)
-            | GroupKind::Streams(_)
-                if record.is_tombstone() => {}
-            GroupKind::Empty
-            | GroupKind::Classic(_)
-            | GroupKind::Consumer(_)
-            | GroupKind::Streams(_) => {
+            _ if record.is_tombstone() => {}
+            _ => {
                 let mut group = ShareGroup::new(&self.id);
                 group.apply(record, now_ms, config);
                 self.kind = GroupKind::Share(Box::new(group));
