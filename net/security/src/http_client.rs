@@ -6,6 +6,7 @@ use rustls::crypto::aws_lc_rs::default_provider;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ClientConfig, RootCertStore};
 use std::error::Error;
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::{self, Runtime};
@@ -22,15 +23,25 @@ pub enum HttpError {
     TooLarge(usize),
     #[error("cannot use the client's first certificate and its key: {0}")]
     Identity(rustls::Error),
+    /// The server's certificate was rejected.
+    #[error("{0}")]
+    Certificate(rustls::Error),
     #[error("{0}")]
     Failed(String),
 }
 
 /// Only the innermost error names the cause.
 fn failed(error: &(dyn Error + 'static)) -> HttpError {
-    match error.source() {
-        Some(source) => failed(source),
-        None => HttpError::Failed(error.to_string()),
+    // The `source` of an `io::Error` skips the error that it wraps.
+    if let Some(wrapped) = error.downcast_ref().and_then(io::Error::get_ref) {
+        return failed(wrapped);
+    }
+    match (error.source(), error.downcast_ref::<rustls::Error>()) {
+        (_, Some(tls @ rustls::Error::InvalidCertificate(_))) => {
+            HttpError::Certificate(tls.clone())
+        }
+        (Some(source), _) => failed(source),
+        (None, _) => HttpError::Failed(error.to_string()),
     }
 }
 

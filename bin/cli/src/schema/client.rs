@@ -232,7 +232,7 @@ impl Registry {
 
     fn unusable(&self, error: HttpError) -> Failure {
         let advice = match &error {
-            HttpError::Failed(why) if why.contains("invalid peer certificate") => {
+            HttpError::Certificate(_) => {
                 "Pass the certificate's authority with --tls-ca, and a host that the certificate names."
             }
             HttpError::Timeout(_) => {
