@@ -1,8 +1,6 @@
-//! Kafka's wire codes for the fields of an ACL and of an ACL filter.
+//! Kafka's wire codes that only an ACL filter has, and its names of resource types.
 
 use millrace_meta::access::Resource;
-
-pub use millrace_meta::access::codes::*;
 
 /// In a filter: matches any value.
 pub const ANY: i8 = 1;
@@ -23,6 +21,7 @@ pub(crate) const fn resource_name(resource: Resource) -> &'static str {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use millrace_meta::access::codes::*;
 
     #[test]
     fn codes_round_trip() {

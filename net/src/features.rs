@@ -4,8 +4,7 @@ use millrace_engine::api::Broker;
 use millrace_meta::FeatureLevel;
 use millrace_wire::Str;
 use millrace_wire::api_versions::{FinalizedFeatureKey, SupportedFeatureKey};
-
-pub use millrace_wire::feature_names::{MILLRACE_VERSION, WITHOUT_NODE_PREFIX};
+use millrace_wire::feature_names::MILLRACE_VERSION;
 
 /// A feature. Clients check its level before they rely on it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

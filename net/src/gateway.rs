@@ -115,18 +115,8 @@ impl Gateway {
         &self.0.service.engine
     }
 
-    /// The open connections of this shard.
-    pub async fn connections(&self) -> Vec<ConnectionInfo> {
-        self.0
-            .describe()
-            .await
-            .into_iter()
-            .map(|(info, _)| info)
-            .collect()
-    }
-
     /// The open connections, each with the latest error code that it was sent.
-    pub async fn connections_with_last_error(&self) -> Vec<(ConnectionInfo, Option<i16>)> {
+    pub async fn connections(&self) -> Vec<(ConnectionInfo, Option<i16>)> {
         self.0.describe().await
     }
 

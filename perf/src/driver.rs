@@ -51,14 +51,6 @@ pub struct LoadResult {
     pub busy: f64,
 }
 
-/// Runs the load to its end.
-pub fn drive(load: Load) -> Result<LoadResult, PerfError> {
-    load.counted_bytes.set(0);
-    let state = RunState::new(load.window, Connections::of(&load));
-    let end = drive_share(load, &state)?;
-    Ok(state.finish(end))
-}
-
 /// Runs one thread's connections, and adds their counters to `state`. Returns the time at which they finished.
 pub(crate) fn drive_share(load: Load, state: &RunState) -> Result<Nanos, PerfError> {
     let mut unfinished = Connections::of(&load);

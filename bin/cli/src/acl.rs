@@ -8,8 +8,11 @@ use millrace_common::failure::Failure;
 use millrace_common::model::AclBinding;
 use millrace_common::validation::acl::{NewAcl, Spelling, check_pattern, principal};
 use millrace_meta::access::acls::CLUSTER_NAME;
+use millrace_meta::access::codes::{
+    self, operation_code, pattern_code, permission_code, resource_code,
+};
 use millrace_meta::access::{Operation, Pattern, Resource};
-use millrace_net::acl_codes::{self, operation_code, pattern_code, permission_code, resource_code};
+use millrace_net::acl_codes;
 use millrace_wire::Str;
 use millrace_wire::create_acls::{AclCreation, CreateAclsRequest};
 use millrace_wire::delete_acls::DeleteAclsRequest;
@@ -215,14 +218,14 @@ fn binding(
     let (kind, name, pattern) = resource;
     let known = |name: serde_json::Value| name.as_str().unwrap_or("unknown").to_string();
     let permission =
-        acl_codes::permission(permission).map(|allows| if allows { "allow" } else { "deny" });
+        codes::permission(permission).map(|allows| if allows { "allow" } else { "deny" });
     AclBinding {
         principal: principal.to_string(),
         host: host.to_string(),
         permission: known(json!(permission)),
-        operation: known(json!(acl_codes::operation(operation))),
-        resource_type: known(json!(acl_codes::resource(kind))),
-        pattern_type: known(json!(acl_codes::pattern(pattern))),
+        operation: known(json!(codes::operation(operation))),
+        resource_type: known(json!(codes::resource(kind))),
+        pattern_type: known(json!(codes::pattern(pattern))),
         resource_name: name.to_string(),
     }
 }
@@ -282,7 +285,7 @@ fn run_list(args: List, out: &mut impl Write) -> Result<(), Failure> {
     let mut rows = Vec::new();
     for of in &answer.resources {
         let resource = (of.resource_type, &*of.resource_name, of.pattern_type);
-        if let Some(resource) = acl_codes::resource(of.resource_type) {
+        if let Some(resource) = codes::resource(of.resource_type) {
             let is_prefix = of.pattern_type == pattern(true);
             // Other tools, and earlier releases, add such ACLs without a word.
             if let Err(problem) =

@@ -3,7 +3,8 @@
 //! Deny ACLs stay. Everything stays where the removal could widen access, or affect other clients of the same principal.
 
 use millrace_meta::access::ANONYMOUS;
-use millrace_net::acl_codes::{self, permission_code};
+use millrace_meta::access::codes::permission_code;
+use millrace_net::acl_codes;
 use millrace_wire::alter_client_quotas::{AlterClientQuotasRequest, AlterEntryData, OpData};
 use millrace_wire::config_codes::{resource, source};
 use millrace_wire::delete_acls::{DeleteAclsFilter, DeleteAclsRequest};

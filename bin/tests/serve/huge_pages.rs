@@ -1,7 +1,7 @@
 //! The arenas of huge pages in a running broker.
 
 use super::*;
-use millrace_common::host::kernel::HugePageMode;
+use millrace_system::huge_pages::HugePageMode;
 
 /// The mappings for which a broker with three shards has requested huge pages.
 fn arenas(name: &str, address_limit: Option<u64>) -> usize {

@@ -200,7 +200,7 @@ fn many_shards_start_under_a_binding_memlock_limit() {
 #[test]
 fn shards_run_unpinned_where_pinning_is_denied() {
     let dir = Dir::new("pinning-denied");
-    let cpu = millrace_common::host::limits::allowed_cpus()[0].to_string();
+    let cpu = millrace_system::cpus::allowed_cpus()[0].to_string();
     for backend in ["auto", "epoll"] {
         let mut command = two_shards(&dir);
         command.args(["--io-backend", backend, "--cpus", &cpu]);

@@ -10,6 +10,7 @@ use millrace_engine::mirror::source::{
     SourceShareGroup, SourceTopic,
 };
 use millrace_meta::access::Acl;
+use millrace_meta::access::codes;
 use millrace_meta::mirrors::settings::{SettingOrigin, SourceSetting};
 use millrace_net::acl_codes;
 use millrace_plumbing::host_port::HostPort;
@@ -440,13 +441,13 @@ impl SourceConnection for SourceBroker {
             let acls = bindings.map(|(resource, acl)| {
                 let known = || {
                     Some(Acl {
-                        resource: acl_codes::resource(resource.resource_type)?,
-                        pattern: acl_codes::pattern(resource.pattern_type)?,
+                        resource: codes::resource(resource.resource_type)?,
+                        pattern: codes::pattern(resource.pattern_type)?,
                         name: resource.resource_name.to_string(),
                         principal: acl.principal.to_string(),
                         host: acl.host.to_string(),
-                        operation: acl_codes::operation(acl.operation)?,
-                        allows: acl_codes::permission(acl.permission_type)?,
+                        operation: codes::operation(acl.operation)?,
+                        allows: codes::permission(acl.permission_type)?,
                     })
                 };
                 // Leaving it out could drop a Deny.

@@ -5,10 +5,11 @@
 
 use crate::support::*;
 use millrace_engine::api::{Broker, EngineConfig};
+use millrace_meta::access::codes;
 use millrace_meta::access::{Acl, Operation, Pattern, Resource, acls};
 use millrace_meta::{Command, Image};
 use millrace_net::NetConfig;
-use millrace_net::acl_codes::{self, ANY, MATCH};
+use millrace_net::acl_codes::{ANY, MATCH};
 use millrace_rt as rt;
 use millrace_wire::consumer_group_describe::ConsumerGroupDescribeRequest;
 use millrace_wire::consumer_group_heartbeat::{
@@ -552,7 +553,7 @@ fn acls_are_created_described_and_deleted() {
             );
 
             let covering = DescribeAclsRequest {
-                resource_type_filter: acl_codes::resource_code(Resource::Topic),
+                resource_type_filter: codes::resource_code(Resource::Topic),
                 resource_name_filter: Some("in-1".into()),
                 pattern_type_filter: MATCH,
                 ..filter()

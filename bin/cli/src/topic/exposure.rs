@@ -3,8 +3,9 @@
 use millrace_client::{ClientError, Cluster, admin};
 use millrace_common::failure::Failure;
 use millrace_meta::access::acls::ANY;
+use millrace_meta::access::codes::{operation_code, permission_code, resource_code};
 use millrace_meta::access::{Operation, Resource};
-use millrace_net::acl_codes::{self, operation_code, permission_code, resource_code};
+use millrace_net::acl_codes;
 use millrace_plumbing::text::visible;
 use millrace_wire::ErrorCode;
 use millrace_wire::describe_acls::{AclDescription, DescribeAclsRequest};

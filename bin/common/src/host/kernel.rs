@@ -4,6 +4,7 @@ use super::{Finding, Severity, limits};
 use millrace_plumbing::byte_size::ByteSize;
 use millrace_rt::IoBackend;
 use millrace_system::huge_pages::HUGE_PAGES;
+use millrace_system::huge_pages::HugePageMode;
 
 /// Older kernels lack io_uring operations that the runtime uses.
 const KERNEL_MIN: (u32, u32, u32) = (5, 8, 0);
@@ -102,8 +103,6 @@ fn explain_io_uring_error(code: i32, disabled: &str, text: &str) -> Finding {
     };
     Finding::fatal("io_uring", text, advice)
 }
-
-pub use millrace_system::huge_pages::HugePageMode;
 
 pub fn huge_pages() -> Finding {
     match HugePageMode::read() {

@@ -26,8 +26,6 @@ const NOFILE_STORAGE_PART: u64 = 4;
 const NOFILE_CONNECTIONS: u64 = 4_096;
 const NOFILE_CONNECTIONS_ADVISED: u64 = 20_000;
 
-pub use millrace_system::cpus::allowed_cpus;
-
 pub fn cpus(shards: usize, cpus: &[usize], is_pinned: bool) -> Finding {
     let pinning = if is_pinned { "" } else { ", not pinned" };
     let value = format!(

@@ -78,7 +78,7 @@ pub struct Machine {
 
 impl Machine {
     pub fn probe() -> Machine {
-        let cpus = limits::allowed_cpus();
+        let cpus = millrace_system::cpus::allowed_cpus();
         let parallelism = std::thread::available_parallelism()
             .map_or(1, |n| n.get())
             .min(cpus.len());

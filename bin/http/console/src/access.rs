@@ -9,8 +9,8 @@ use millrace_common::validation::acl::{
 };
 use millrace_http_server::error::{ApiError, ApiResult, check_code, json_text, respond};
 use millrace_http_server::input::Params;
+use millrace_meta::access::codes::{operation_code, pattern_code, permission_code, resource_code};
 use millrace_meta::access::{Acl, Operation, Pattern, QuotaEntity, Requester, Resource};
-use millrace_net::acl_codes::{operation_code, pattern_code, permission_code, resource_code};
 use millrace_wire::create_acls::{AclCreation, CreateAclsRequest};
 use millrace_wire::delete_acls::{DeleteAclsFilter, DeleteAclsRequest};
 use serde::de::DeserializeOwned;

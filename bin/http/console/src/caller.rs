@@ -3,9 +3,9 @@
 use super::Api;
 use super::session::Identity;
 use axum::http::StatusCode;
+use millrace_engine::api::Blob;
 use millrace_http_monitor::Monitor;
 use millrace_http_monitor::kafka::Envelope;
-use millrace_http_monitor::peers::Blob;
 use millrace_http_server::error::{ApiError, ApiResult};
 use millrace_meta::access::acls::CLUSTER_NAME;
 use millrace_meta::access::{Operation, Requester, Resource};

@@ -47,7 +47,7 @@ impl NodeRequest for GetConnections {
         Box::pin(async move {
             let by_shard = monitor
                 .shards
-                .run_on_all(|gateway| async move { gateway.connections_with_last_error().await })
+                .run_on_all(|gateway| async move { gateway.connections().await })
                 .await?;
             let (at_ms, mut counts) = (wall_ms(), lock(&monitor.connection_counts));
             let previous = std::mem::take(&mut counts.0);

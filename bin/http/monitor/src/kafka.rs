@@ -1,7 +1,8 @@
 //! Serves a Kafka request on any node, on behalf of an authenticated user.
 
-use super::peers::{Blob, Handling, NodeRequest};
+use super::peers::{Handling, NodeRequest};
 use super::{Monitor, Unavailable};
+use millrace_engine::api::Blob;
 use millrace_rt::Class;
 use serde::{Deserialize, Serialize};
 use std::net::IpAddr;

@@ -21,8 +21,6 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub use millrace_engine::api::Blob;
-
 /// A larger frame would close the connection, which transactions use too.
 const RESPONSE_BYTES_MAX: usize = PEER_FRAME_BYTES_MAX - 1_024;
 

@@ -1,11 +1,12 @@
 //! Reads records on the shard that leads their partition. Each request is one bounded step, so a search ends when its caller stops.
 
 use super::filter::{Conditions, Filter};
-use super::peers::{Blob, Handling, NodeRequest};
+use super::peers::{Handling, NodeRequest};
 use super::{Monitor, Unavailable};
 use bytes::Bytes;
 use millrace_base::error::PartitionError;
 use millrace_client_manage::caught_up::TAIL_OFFSETS_MAX;
+use millrace_engine::api::Blob;
 use millrace_engine::api::owner::shard_of;
 use millrace_engine::api::{RecordTransaction, ScanProgress, ScannedRecord};
 use millrace_net::Gateway;

@@ -3,15 +3,10 @@
 use rustls::SupportedCipherSuite;
 use rustls::crypto::CryptoProvider;
 use rustls::crypto::aws_lc_rs::{DEFAULT_CIPHER_SUITES, default_provider};
-use std::panic::{RefUnwindSafe, UnwindSafe};
 
 /// The default has every supported suite.
 #[derive(Clone, Debug)]
 pub struct CipherSuites(Vec<SupportedCipherSuite>);
-
-// `TlsIdentity` was released with these auto traits. The suites are immutable statics.
-impl UnwindSafe for CipherSuites {}
-impl RefUnwindSafe for CipherSuites {}
 
 impl Default for CipherSuites {
     fn default() -> CipherSuites {

@@ -1,7 +1,8 @@
 //! The ACL filter of DescribeAcls and DeleteAcls. A filter with an unknown code is rejected instead of matching nothing.
 
-use crate::acl_codes::{self, ANY, MATCH};
+use crate::acl_codes::{ANY, MATCH};
 use crate::handlers::common::rejection::Rejection;
+use millrace_meta::access::codes;
 use millrace_meta::access::{Acl, Operation, Pattern, Resource, acls};
 use millrace_wire::describe_acls::DescribeAclsRequest;
 use millrace_wire::{ErrorCode, Str};
@@ -46,24 +47,16 @@ impl AclFilter {
     /// The filter has an unknown code.
     pub(super) fn new(asked: DescribeAclsRequest) -> Result<AclFilter, Rejection> {
         Ok(AclFilter {
-            resource: decode_code(
-                asked.resource_type_filter,
-                "resource type",
-                acl_codes::resource,
-            )?,
+            resource: decode_code(asked.resource_type_filter, "resource type", codes::resource)?,
             name_match: match asked.pattern_type_filter {
                 MATCH => NameMatch::Matching,
-                code => NameMatch::Exact(decode_code(code, "pattern type", acl_codes::pattern)?),
+                code => NameMatch::Exact(decode_code(code, "pattern type", codes::pattern)?),
             },
             name: asked.resource_name_filter,
             principal: asked.principal_filter,
             host: asked.host_filter,
-            operation: decode_code(asked.operation, "operation", acl_codes::operation)?,
-            allows: decode_code(
-                asked.permission_type,
-                "permission type",
-                acl_codes::permission,
-            )?,
+            operation: decode_code(asked.operation, "operation", codes::operation)?,
+            allows: decode_code(asked.permission_type, "permission type", codes::permission)?,
         })
     }
 

@@ -1,11 +1,11 @@
 //! CreateAcls: adds ACLs. Adding an existing ACL succeeds and, as in Kafka, any operation is accepted for any resource type.
 
-use crate::acl_codes;
 use crate::handlers::common::change::change_metadata;
 use crate::handlers::common::rejection::Rejection;
 use crate::handlers::common::response::impl_has_error;
 use crate::service::Service;
 use millrace_meta::access::acls::CLUSTER_NAME;
+use millrace_meta::access::codes;
 use millrace_meta::access::{Acl, Resource};
 use millrace_meta::{Command, limits};
 use millrace_wire::ErrorCode;
@@ -61,13 +61,13 @@ pub(crate) async fn handle(service: &Service, request: CreateAclsRequest) -> Cre
 fn parse_acl(asked: AclCreation) -> Result<Acl, Rejection> {
     let rejected = |why: String| Rejection::new(ErrorCode::InvalidRequest, why);
     let unknown = |what: &str, code: i8| rejected(format!("Invalid {what} {code}"));
-    let resource = acl_codes::resource(asked.resource_type);
+    let resource = codes::resource(asked.resource_type);
     let resource = resource.ok_or_else(|| unknown("resource type", asked.resource_type))?;
-    let pattern = acl_codes::pattern(asked.resource_pattern_type);
+    let pattern = codes::pattern(asked.resource_pattern_type);
     let pattern = pattern.ok_or_else(|| unknown("pattern type", asked.resource_pattern_type))?;
-    let operation = acl_codes::operation(asked.operation);
+    let operation = codes::operation(asked.operation);
     let operation = operation.ok_or_else(|| unknown("operation", asked.operation))?;
-    let allows = acl_codes::permission(asked.permission_type);
+    let allows = codes::permission(asked.permission_type);
     let allows = allows.ok_or_else(|| unknown("permission type", asked.permission_type))?;
     if asked.resource_name.is_empty() {
         return Err(rejected("Invalid empty resource name".to_owned()));

@@ -2,12 +2,12 @@
 
 use super::acl_filter::AclFilter;
 use super::create_acls::{ACLS_PER_CHANGE_MAX, NO_AUTHORIZER};
-use crate::acl_codes::{operation_code, pattern_code, permission_code, resource_code};
 use crate::handlers::common::change::{catch_up, change_metadata};
 use crate::handlers::common::rejection::Rejection;
 use crate::handlers::common::response::impl_has_error;
 use crate::service::Service;
 use millrace_meta::access::Acl;
+use millrace_meta::access::codes::{operation_code, pattern_code, permission_code, resource_code};
 use millrace_meta::{Command, Image};
 use millrace_rt as rt;
 use millrace_wire::delete_acls::{

@@ -1,10 +1,10 @@
 //! DescribeAcls: lists the ACLs that match a filter. With authorization disabled, it responds as Kafka does without an authorizer.
 
 use super::acl_filter::AclFilter;
-use crate::acl_codes::{operation_code, pattern_code, permission_code, resource_code};
 use crate::handlers::common::response::impl_has_error;
 use crate::service::Service;
 use millrace_meta::access::Acl;
+use millrace_meta::access::codes::{operation_code, pattern_code, permission_code, resource_code};
 use millrace_wire::describe_acls::{
     AclDescription, DescribeAclsRequest, DescribeAclsResource, DescribeAclsResponse,
 };

@@ -4,6 +4,7 @@ use super::{Audited, CLUSTER, Changes, Codes};
 use crate::acl_codes;
 use crate::client_context::ClientContext;
 use crate::handlers::access::scram_codes;
+use millrace_meta::access::codes;
 use millrace_meta::access::{Resource, ScramHash};
 use millrace_wire::alter_client_quotas::AlterClientQuotasRequest;
 use millrace_wire::alter_user_scram_credentials::AlterUserScramCredentialsRequest;
@@ -18,16 +19,16 @@ fn code_name(value: Option<impl Debug>) -> String {
 
 /// The entry names the resource that the ACL protects.
 fn add_acl(changes: &mut Changes<'_>, acl: &AclCreation, code: i16) {
-    let kind = acl_codes::resource(acl.resource_type).map_or("Unknown", acl_codes::resource_name);
-    let permission = match acl_codes::permission(acl.permission_type) {
+    let kind = codes::resource(acl.resource_type).map_or("Unknown", acl_codes::resource_name);
+    let permission = match codes::permission(acl.permission_type) {
         Some(true) => "allow",
         Some(false) => "deny",
         None => "unknown",
     };
     let change = format_args!(
         "{} ACL: {permission} {} to {} from {}",
-        code_name(acl_codes::pattern(acl.resource_pattern_type)),
-        code_name(acl_codes::operation(acl.operation)),
+        code_name(codes::pattern(acl.resource_pattern_type)),
+        code_name(codes::operation(acl.operation)),
         acl.principal.as_str(),
         acl.host.as_str(),
     );

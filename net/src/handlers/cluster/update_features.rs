@@ -3,7 +3,7 @@
 //! The levels of Kafka's own features are fixed, so an update of one succeeds only if it changes nothing.
 
 use crate::errors;
-use crate::features::{self, Feature, MILLRACE_VERSION, WITHOUT_NODE_PREFIX};
+use crate::features::{self, Feature};
 use crate::handlers::common::items::occurrences;
 use crate::handlers::common::rejection::Rejection;
 use crate::handlers::common::response::{HasError, impl_has_error};
@@ -11,6 +11,7 @@ use crate::service::Service;
 use millrace_base::node_id::NodeId;
 use millrace_meta::FeatureLevel;
 use millrace_wire::ErrorCode;
+use millrace_wire::feature_names::{MILLRACE_VERSION, WITHOUT_NODE_PREFIX};
 use millrace_wire::update_features::{
     FeatureUpdateKey, UpdatableFeatureResult, UpdateFeaturesRequest, UpdateFeaturesResponse,
 };

@@ -1,12 +1,12 @@
 //! Computes the authorized-operations bit fields of topics, groups and the cluster. Bits are numbered by Kafka's operation codes.
 
-use crate::acl_codes::operation_code;
 use crate::authorizer::Authorizer;
 use Operation::{
     Alter, AlterConfigs, ClusterAction, Create, Delete, Describe, DescribeConfigs, IdempotentWrite,
     Read, Write,
 };
 use millrace_meta::access::acls::CLUSTER_NAME;
+use millrace_meta::access::codes::operation_code;
 use millrace_meta::access::{Operation, Resource};
 
 fn bits(authorizer: &Authorizer, all: &[Operation], resource: (Resource, &str)) -> i32 {
