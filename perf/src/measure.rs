@@ -13,12 +13,13 @@ use crate::sink::Sink;
 use crate::stats::RunSummary;
 use millrace_client::dial::Access;
 use millrace_plumbing::text::bare;
+use millrace_plumbing::time::wall_ms;
 use serde::Serialize;
 use std::io::Write;
 use std::net::SocketAddr;
 use std::num::NonZeroUsize;
 use std::str::FromStr;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 /// The generator must be able to show this many times the result at the least, or it may be what was measured.
 pub const CEILING_FACTOR_MIN: f64 = 1.3;
@@ -137,8 +138,7 @@ pub(crate) fn measure_on_threads(
     if let (Some(history), Some(max)) = (&mut scenario.history, options.history_bytes_max) {
         history.bytes.0 = history.bytes.0.min(max);
     }
-    let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH);
-    let stamp = since_1970.map_or(0, |d| d.as_millis());
+    let stamp = wall_ms();
     let runner = Runner {
         topics: TopicNames {
             main: format!("perf-{name}-{stamp}"),

@@ -4,12 +4,12 @@ use crate::error::PerfError;
 use crate::run::{RunResult, Workload};
 use crate::stats::{LatencySummary, RunSummary};
 use crate::units::{show_bytes, show_us};
+use millrace_plumbing::time::wall_ms;
 use millrace_wire::error_code;
 use serde::Serialize;
 use std::fs;
 use std::num::NonZeroUsize;
 use std::path::Path;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 /// Changes whenever a field changes its meaning or goes away.
 pub const FORMAT: u32 = 2;
@@ -64,7 +64,7 @@ pub struct Report<W: Serialize, R: Serialize> {
     pub tool: &'static str,
     pub version: &'static str,
     pub mode: &'static str,
-    pub unix_ms: u64,
+    pub unix_ms: i64,
     pub machine: Machine,
     pub workload: W,
     pub result: R,
@@ -81,7 +81,7 @@ impl<W: Serialize, R: Serialize> Report<W, R> {
             tool: env!("CARGO_PKG_NAME"),
             version: env!("CARGO_PKG_VERSION"),
             mode,
-            unix_ms: unix_ms(),
+            unix_ms: wall_ms(),
             machine: Machine::probe(),
             workload,
             result,
@@ -89,12 +89,6 @@ impl<W: Serialize, R: Serialize> Report<W, R> {
             notes: Vec::new(),
         }
     }
-}
-
-/// Milliseconds since 1970.
-pub fn unix_ms() -> u64 {
-    let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH);
-    since_1970.map_or(0, |d| d.as_millis() as u64)
 }
 
 /// A report as JSON.

@@ -3,6 +3,7 @@
 use crate::error::PerfError;
 use crate::scan::{FETCH_VERSION, PRODUCE_VERSION};
 use bytes::Bytes;
+use millrace_plumbing::time::wall_ms;
 use millrace_wire::Str;
 use millrace_wire::batch::{BatchBuilder, HEADER_BYTES};
 use millrace_wire::compress::Compression;
@@ -11,7 +12,6 @@ use millrace_wire::frame::encode_request_pieces;
 use millrace_wire::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use millrace_wire::record::Record;
 use serde::Serialize;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 /// Bytes from the start of a frame to the end of its correlation id: size, key, version, id.
 pub const PREFIX_BYTES: usize = 12;
@@ -72,8 +72,7 @@ impl BatchShape {
 
     fn build(&self, count: usize, codec: Compression) -> Result<BuiltBatch, PerfError> {
         assert!((0.0..=1.0).contains(&self.compressibility));
-        let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH);
-        let timestamp_ms = since_1970.map_or(0, |d| d.as_millis() as i64);
+        let timestamp_ms = wall_ms();
         let mut noise = Noise(0x9e37_79b9_7f4a_7c15);
         let noise_bytes =
             (self.record_bytes as f64 * (1.0 - self.compressibility)).round() as usize;

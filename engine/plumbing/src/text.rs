@@ -27,6 +27,18 @@ pub fn strip_bom(text: &[u8]) -> &[u8] {
     text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text)
 }
 
+/// Removes the whitespace between the tokens of valid JSON.
+pub fn compact_json(json: &str) -> String {
+    let (mut in_string, mut is_escaped) = (false, false);
+    let mut json = json.to_string();
+    json.retain(|c| {
+        in_string ^= c == '"' && !is_escaped;
+        is_escaped = c == '\\' && !is_escaped;
+        in_string || !c.is_ascii_whitespace()
+    });
+    json
+}
+
 /// Converts a stream of UTF-16 to UTF-8. Unlike the reader of `encoding_rs_io`, it never replaces invalid input.
 pub struct Utf16Decoder(Decoder);
 

@@ -14,6 +14,7 @@ use crate::units::parse_bytes;
 use crate::{html, units};
 use clap::Args;
 use millrace_client::dial::LoginFlags;
+use millrace_plumbing::time::wall_ms;
 use serde::Serialize;
 use std::path::{Path, PathBuf};
 
@@ -112,7 +113,7 @@ struct ScenarioReport {
     tool: &'static str,
     version: &'static str,
     mode: &'static str,
-    unix_ms: u64,
+    unix_ms: i64,
     machine: Machine,
     scenarios: Vec<ScenarioResult>,
 }
@@ -185,7 +186,7 @@ pub fn run(args: &RunArgs, json: Option<PathBuf>) -> Result<PerfOutcome, PerfErr
         tool: env!("CARGO_PKG_NAME"),
         version: env!("CARGO_PKG_VERSION"),
         mode: "run",
-        unix_ms: report::unix_ms(),
+        unix_ms: wall_ms(),
         machine: Machine::probe(),
         scenarios: measured,
     };

@@ -13,6 +13,7 @@ use crate::node::Node;
 use crate::process::{self, Process, Usage};
 use board::{AssignmentBoard, Balance};
 use member::{MEMBER_STACK_BYTES, Member, MemberCommand, Stopped};
+use millrace_plumbing::time::wall_ms;
 use millrace_wire::ErrorCode;
 use serde::Serialize;
 use std::sync::Arc;
@@ -175,7 +176,7 @@ fn measure_with(
             configs: Vec::new(),
         })?;
     }
-    let group = format!("millrace-perf-{}", crate::report::unix_ms());
+    let group = format!("millrace-perf-{}", wall_ms());
     let mut run = Run {
         spec,
         run_member,

@@ -12,11 +12,10 @@ use millrace_client::{Cluster, shares};
 use millrace_common::command::bootstrap::Bootstrap;
 use millrace_common::command::output::{Output, json_lines};
 use millrace_common::failure::Failure;
-use millrace_plumbing::time::{parse_duration, parse_time};
+use millrace_plumbing::time::{parse_duration, parse_time, wall_ms};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 #[derive(clap::Args)]
 #[command(after_help = "Examples:\n  \
@@ -180,7 +179,7 @@ pub fn run(args: Args, out: &mut impl Write) -> Result<(), Failure> {
     };
     let offsets = stored.iter().map(|(place, at)| (place.clone(), at.offset));
     let wanted = selected_partitions(&mut cluster, &args, &offsets.collect())?;
-    let target = Target::of(&args, now_ms());
+    let target = Target::of(&args, wall_ms());
     let mut known = look_up_offsets(&mut cluster, target, &wanted, &stored)?;
     let epochs = validate(&mut cluster, &wanted, &stored, &mut known)?;
     let goals = new_offsets(group, target, &known)?;
@@ -391,12 +390,6 @@ fn print(
         &head,
         known.iter().zip(goals.values()).map(row).collect(),
     )
-}
-
-fn now_ms() -> i64 {
-    SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .map_or(0, |since| since.as_millis() as i64)
 }
 
 #[cfg(test)]

@@ -6,7 +6,6 @@ use base64::engine::general_purpose::STANDARD;
 use millrace_plumbing::text::decode;
 use millrace_security::oauth::{Authorities, ProviderLocation, http};
 use serde_json::Value;
-use std::fmt::Write;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -148,15 +147,5 @@ fn request_token(
 
 /// As forms have it.
 fn encode(text: &str) -> String {
-    let mut encoded = String::with_capacity(text.len());
-    for byte in text.bytes() {
-        match byte {
-            b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'_' | b'.' | b'*' => {
-                encoded.push(char::from(byte));
-            }
-            b' ' => encoded.push('+'),
-            _ => write!(encoded, "%{byte:02X}").expect("memory takes it"),
-        }
-    }
-    encoded
+    url::form_urlencoded::byte_serialize(text.as_bytes()).collect()
 }

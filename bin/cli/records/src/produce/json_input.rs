@@ -5,6 +5,7 @@
 use super::Row;
 use super::text_input::{TextInput, at_line, utf8};
 use millrace_common::failure::Failure;
+use millrace_plumbing::text::compact_json;
 use serde::de::{Deserialize, DeserializeOwned, IgnoredAny};
 use std::io::Read;
 
@@ -87,7 +88,7 @@ fn value(input: &mut TextInput<impl Read>) -> Result<Row, Failure> {
     }
     Ok(Row {
         line,
-        json: compact(utf8(&input.record, line)?),
+        json: compact_json(utf8(&input.record, line)?),
         input_bytes: input.record.len() + 1,
         is_comma_delimited: false,
     })
@@ -97,19 +98,7 @@ fn value(input: &mut TextInput<impl Read>) -> Result<Row, Failure> {
 pub fn normalize(text: &str) -> Option<String> {
     serde_json::from_str::<IgnoredAny>(text)
         .is_ok()
-        .then(|| compact(text))
-}
-
-/// Removes the whitespace between the tokens of valid JSON.
-fn compact(json: &str) -> String {
-    let (mut in_string, mut is_escaped) = (false, false);
-    let mut json = json.to_string();
-    json.retain(|c| {
-        in_string ^= c == '"' && !is_escaped;
-        is_escaped = c == '\\' && !is_escaped;
-        in_string || !c.is_ascii_whitespace()
-    });
-    json
+        .then(|| compact_json(text))
 }
 
 /// The names of an object's fields, with the JSON text of their values.

@@ -27,6 +27,7 @@ use millrace_common::command::output::json_lines;
 use millrace_common::failure::Failure;
 use millrace_formats::escapes::unescape;
 use millrace_perf::progress::{Counter, Progress, Sample};
+use millrace_plumbing::time::wall_ms;
 use millrace_registry::codec::Notation;
 use millrace_wire::compress::Compression;
 use millrace_wire::record::{Header, Record};
@@ -35,7 +36,7 @@ use serde_json::json;
 use std::io::IsTerminal;
 use std::path::PathBuf;
 use std::sync::mpsc::RecvTimeoutError;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 use timestamp::TimeOptions;
 
 /// What was gathered is sent when no line came for this long.
@@ -368,7 +369,7 @@ fn send_all(
                     return Err(failure);
                 }
             };
-            producer.push(cluster, &record(args, entry, now_ms()), partition)?;
+            producer.push(cluster, &record(args, entry, wall_ms()), partition)?;
         }
     }
     producer.flush(cluster)?;
@@ -401,12 +402,6 @@ fn record(args: &Args, mut entry: Entry, now_ms: i64) -> Record {
         value: entry.value,
         headers: entry.headers,
     }
-}
-
-fn now_ms() -> i64 {
-    SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .map_or(0, |since| since.as_millis() as i64)
 }
 
 /// Says when the next record is due.

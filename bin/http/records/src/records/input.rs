@@ -6,7 +6,7 @@ use bytes::Bytes;
 use millrace_engine::api::Blob;
 use millrace_http_server::error::{ApiError, ApiResult};
 use millrace_http_server::input::parse_body;
-use millrace_plumbing::text::strip_bom;
+use millrace_plumbing::text::{compact_json, strip_bom};
 use millrace_registry::codec::Notation;
 use millrace_wire::record::Header;
 use serde::de::IgnoredAny;
@@ -69,20 +69,10 @@ impl Embedding {
             Embedding::Text if json.starts_with('"') => serde_json::from_str::<String>(json)
                 .map_err(|error| unprocessable(error).at(name))?
                 .into(),
-            Embedding::Json | Embedding::Text => compact(json),
+            // As in REST Proxy: the partition of a key depends on its bytes.
+            Embedding::Json | Embedding::Text => Bytes::from(compact_json(json)),
         }))
     }
-}
-
-/// Removes the whitespace between tokens, as REST Proxy does: the partition of a key depends on its bytes.
-fn compact(json: &str) -> Bytes {
-    let (mut is_quoted, mut is_escaped) = (false, false);
-    let is_kept = |byte: &u8| {
-        is_quoted ^= *byte == b'"' && !is_escaped;
-        is_escaped = *byte == b'\\' && !is_escaped;
-        is_quoted || !byte.is_ascii_whitespace()
-    };
-    json.bytes().filter(is_kept).collect()
 }
 
 pub fn unprocessable(message: impl ToString) -> ApiError {
