@@ -5,8 +5,9 @@
 use crate::clock::{self, Nanos};
 use crate::direct_io::{self, AlignedBytes, DirectWriter};
 use crate::error::PerfError;
+use crate::poll;
 use crate::stats::{Latencies, LatencySummary};
-use crate::{poll, process};
+use millrace_system::process;
 use serde::Serialize;
 use std::fs::File;
 use std::io::{Read, Write};
@@ -196,7 +197,7 @@ fn receive(stream: &mut TcpStream, duration: Duration, what: &str) -> Result<Loo
     let mut buffer = vec![0; SEND_BYTES];
     let mut total = 0u64;
     let started = clock::now();
-    let cpu_before = process::own_thread_cpu_seconds();
+    let cpu_before = process::cpu_seconds(libc::CLOCK_THREAD_CPUTIME_ID);
     let end = started.after(duration);
     let mut checksums = 0;
     let mut now = started;
@@ -209,7 +210,7 @@ fn receive(stream: &mut TcpStream, duration: Duration, what: &str) -> Result<Loo
         now = clock::now();
     }
     std::hint::black_box(checksums);
-    let cpu_seconds = process::own_thread_cpu_seconds() - cpu_before;
+    let cpu_seconds = process::cpu_seconds(libc::CLOCK_THREAD_CPUTIME_ID) - cpu_before;
     let mib = total as f64 / f64::from(1 << 20);
     Ok(Loopback {
         mib_per_second: mib / elapsed(started, now),

@@ -168,17 +168,6 @@ fn ticks_ns(stat: &str) -> Result<u64, PerfError> {
     }
 }
 
-/// Processor time that the calling thread has used, in seconds.
-pub fn own_thread_cpu_seconds() -> f64 {
-    let mut time = libc::timespec {
-        tv_sec: 0,
-        tv_nsec: 0,
-    };
-    // SAFETY: `time` lives through the call. This clock always exists.
-    unsafe { libc::clock_gettime(libc::CLOCK_THREAD_CPUTIME_ID, &mut time) };
-    time.tv_sec as f64 + time.tv_nsec as f64 / 1e9
-}
-
 /// Raises the number of files this process may open to what the system allows it.
 pub fn allow_many_files() {
     let mut limit = libc::rlimit {
@@ -208,39 +197,7 @@ pub fn listener_on(address: SocketAddr) -> Option<u32> {
     if !address.ip().is_loopback() {
         return None;
     }
-    let tables = ["/proc/net/tcp", "/proc/net/tcp6"].map(fs::read_to_string);
-    let tables = tables.into_iter().filter_map(Result::ok);
-    let inodes: Vec<String> = tables
-        .flat_map(|table| listening_inodes(&table, address.port()))
-        .map(|inode| format!("socket:[{inode}]"))
-        .collect();
-    let processes = fs::read_dir("/proc").ok()?;
-    let mut ids =
-        processes.filter_map(|entry| entry.ok()?.file_name().to_string_lossy().parse().ok());
-    ids.find(|pid: &u32| {
-        // Those of other users cannot be looked into.
-        let Ok(files) = fs::read_dir(format!("/proc/{pid}/fd")) else {
-            return false;
-        };
-        let mut targets = files.filter_map(|file| fs::read_link(file.ok()?.path()).ok());
-        targets.any(|target| {
-            inodes
-                .iter()
-                .any(|inode| target.as_os_str() == inode.as_str())
-        })
-    })
-}
-
-/// Inodes of sockets that listen on `port`, in a table as `/proc/net/tcp` has it.
-fn listening_inodes(table: &str, port: u16) -> Vec<String> {
-    const LISTEN: &str = "0A";
-    let wanted = format!(":{port:04X}");
-    let rows = table.lines().skip(1).filter_map(|line| {
-        let fields: Vec<&str> = line.split_whitespace().collect();
-        let (local, state, inode) = (fields.get(1)?, fields.get(3)?, fields.get(9)?);
-        (local.ends_with(&wanted) && *state == LISTEN).then(|| inode.to_string())
-    });
-    rows.collect()
+    millrace_system::ports::listening_processes(address.port()).next()
 }
 
 #[cfg(test)]

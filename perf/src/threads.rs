@@ -5,12 +5,13 @@ use crate::connect::{Connected, Targets, connect};
 use crate::driver::{self, Load, LoadResult};
 use crate::error::PerfError;
 use crate::pace::Pace;
+use crate::poll;
 use crate::producer::ByteBudget;
 use crate::progress::Counter;
 use crate::run::Workload;
 use crate::run_state::{Connections, RunState};
 use crate::stats::Window;
-use crate::{poll, process};
+use millrace_system::process;
 use std::sync::{OnceLock, mpsc};
 use std::thread;
 use std::time::Duration;
@@ -131,10 +132,13 @@ impl LoadThreads<'_> {
         let Some(schedule) = self.schedule.wait().as_ref().filter(|_| has_work) else {
             return Ok(None);
         };
-        let cpu_before = process::own_thread_cpu_seconds();
+        let cpu_before = process::cpu_seconds(libc::CLOCK_THREAD_CPUTIME_ID);
         let end = driver::drive_share(self.load_of(index, own, schedule), &schedule.state)
             .inspect_err(|_| schedule.state.abort())?;
-        Ok(Some((end, process::own_thread_cpu_seconds() - cpu_before)))
+        Ok(Some((
+            end,
+            process::cpu_seconds(libc::CLOCK_THREAD_CPUTIME_ID) - cpu_before,
+        )))
     }
 
     /// Gives a thread's producers their share of the rate and of the bytes.

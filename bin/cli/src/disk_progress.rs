@@ -1,7 +1,7 @@
 //! Status lines for commands that work through segment files, measured by the disk I/O of this process.
 
-use millrace_common::process_io::DiskIo;
 use millrace_perf::progress::{Progress, Sample};
+use millrace_system::process::DiskIo;
 use std::collections::BTreeSet;
 use std::io;
 use std::path::PathBuf;

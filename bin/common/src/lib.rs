@@ -12,7 +12,6 @@ pub mod model;
 pub mod node_warnings;
 pub mod position;
 pub mod preflight;
-pub mod process_io;
 pub mod seeds;
 pub mod sockets;
 pub mod systemd;

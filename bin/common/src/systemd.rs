@@ -5,8 +5,8 @@
 //! reported as ready once its startup has been idle for a while.
 
 use crate::failure::Failure;
-use crate::process_io::DiskIo;
 use millrace_plumbing::byte_size::ByteSize;
+use millrace_system::process::DiskIo;
 use sd_notify::NotifyState;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;

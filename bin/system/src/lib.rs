@@ -1,4 +1,6 @@
-//! Reads what both the allocator and the host checks need to know about the machine.
+//! Reads what Linux reports about the machine and this process.
 
 pub mod cpus;
 pub mod huge_pages;
+pub mod ports;
+pub mod process;

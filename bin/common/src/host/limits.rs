@@ -3,6 +3,7 @@
 use super::Finding;
 use crate::units::CpuList;
 use millrace_plumbing::byte_size::ByteSize;
+use millrace_system::process::field_bytes;
 use std::path::Path;
 
 /// Descriptors to start at all: rings, listeners, journals, log files of a few partitions.
@@ -76,7 +77,7 @@ pub fn memory(budget_bytes: u64) -> Finding {
 pub fn memory_bytes() -> u64 {
     let total = std::fs::read_to_string("/proc/meminfo")
         .ok()
-        .and_then(|text| mem_total(&text))
+        .and_then(|text| field_bytes(&text, "MemTotal:"))
         .unwrap_or(1 << 30);
     // Without control groups only the machine's own memory limits us.
     let groups = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
@@ -85,16 +86,6 @@ pub fn memory_bytes() -> u64 {
         text.trim().parse::<u64>().ok()
     });
     limits.fold(total, u64::min)
-}
-
-fn mem_total(meminfo: &str) -> Option<u64> {
-    let line = meminfo.lines().find_map(|l| l.strip_prefix("MemTotal:"))?;
-    line.trim()
-        .strip_suffix("kB")?
-        .trim()
-        .parse::<u64>()
-        .ok()
-        .map(|kib| kib << 10)
 }
 
 /// Files that may hold a memory limit: of this process' group and of every group above it.
@@ -291,14 +282,14 @@ mod tests {
         assert_eq!(group_files("4:cpu,memory:/x\n").len(), 2);
         assert_eq!(group_files("3:cpuset:/x\n").len(), 0);
         assert_eq!(
-            mem_total("MemTotal:       2048 kB\nMemFree: 1 kB\n"),
+            field_bytes("MemTotal:       2048 kB\nMemFree: 1 kB\n", "MemTotal:"),
             Some(2 << 20)
         );
     }
 
     #[test]
     fn this_process_runs_somewhere() {
-        assert!(!allowed_cpus().is_empty());
+        assert!(!millrace_system::cpus::allowed_cpus().is_empty());
         assert!(memory_bytes() > 0);
     }
 }

@@ -4,10 +4,10 @@
 
 use crate::failure::Failure;
 use millrace_plumbing::host_port::HostPort;
+use millrace_system::ports::listening_processes;
 use socket2::{Domain, Socket, Type};
 use std::io;
 use std::net::{SocketAddr, TcpListener};
-use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 /// The kernel closes the sockets of a killed process's io_uring a moment after the process is gone:
@@ -100,61 +100,21 @@ fn bind_failure(wanted: &HostPort, address: SocketAddr, flag: &str, error: &io::
 
 /// Who listens on the port, as far as this user may see it; another process before this one.
 fn port_owner(port: u16) -> Option<PortOwner> {
-    let tables = ["/proc/net/tcp", "/proc/net/tcp6"].iter();
-    let sockets: Vec<String> = tables
-        .filter_map(|table| std::fs::read_to_string(table).ok())
-        .flat_map(|text| listener_inodes(&text, port))
-        .map(|inode| format!("socket:[{inode}]"))
-        .collect();
     let mut found = None;
-    for process in std::fs::read_dir("/proc").ok()?.flatten() {
-        let Some(pid) = process
-            .file_name()
-            .to_str()
-            .and_then(|name| name.parse::<u32>().ok())
-        else {
-            continue;
-        };
-        let Ok(descriptors) = std::fs::read_dir(process.path().join("fd")) else {
-            continue;
-        };
-        let listens = |to: PathBuf| {
-            to.to_str()
-                .is_some_and(|to| sockets.iter().any(|s| s == to))
-        };
-        let mut links = descriptors
-            .flatten()
-            .map(|fd| std::fs::read_link(fd.path()));
-        if !links.any(|to| to.is_ok_and(listens)) {
-            continue;
-        }
+    for pid in listening_processes(port) {
         if pid == std::process::id() {
             found = Some(PortOwner::Ourselves);
             continue;
         }
         // Its name is an extra: its number is what one needs to find it.
         return Some(PortOwner::Other(
-            match std::fs::read_to_string(process.path().join("comm")) {
+            match std::fs::read_to_string(format!("/proc/{pid}/comm")) {
                 Ok(name) => format!("{} (process {pid})", name.trim()),
                 Err(_) => format!("process {pid}"),
             },
         ));
     }
     found
-}
-
-/// Inodes of the sockets that listen on `port`, in the text of /proc/net/tcp.
-fn listener_inodes(table: &str, port: u16) -> Vec<u64> {
-    const LISTEN: &str = "0A";
-    let inode = |line: &str| {
-        let fields: Vec<&str> = line.split_whitespace().collect();
-        let local = fields.get(1)?.rsplit_once(':')?.1;
-        if fields.get(3) != Some(&LISTEN) || u16::from_str_radix(local, 16).ok()? != port {
-            return None;
-        }
-        fields.get(9)?.parse().ok()
-    };
-    table.lines().skip(1).filter_map(inode).collect()
 }
 
 /// Name of this machine for the outside, where it has one.
@@ -199,14 +159,5 @@ mod tests {
         let alone = bind(&v6, "listen", std::slice::from_ref(&v6)).unwrap();
         assert!(std::net::TcpStream::connect(("127.0.0.1", port)).is_ok());
         drop(alone);
-    }
-
-    #[test]
-    fn listening_sockets_are_found_in_the_table() {
-        let table = "  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode\n\
-             0: 0100007F:2384 00000000:0000 0A 00000000:00000000 00:00000000 00000000     0        0 4711 1 x\n\
-             1: 0100007F:2385 0100007F:2384 01 00000000:00000000 00:00000000 00000000     0        0 4712 1 x\n";
-        assert_eq!(listener_inodes(table, 9092), [4711]);
-        assert!(listener_inodes(table, 9093).is_empty());
     }
 }

@@ -1,6 +1,6 @@
 //! Defines the metric families and renders them as OpenMetrics text. Every per-shard sample has the label `shard`.
 
-use millrace_http_monitor::process::{cpu_seconds, resident_bytes, storage_bytes};
+use millrace_system::process::{DiskIo, cpu_seconds, resident_bytes};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::text::encode;
 use prometheus_client::encoding::{DescriptorEncoder, MetricEncoder};
@@ -385,17 +385,17 @@ fn process(encoder: &mut DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
             open.count() as f64,
         )?;
     }
-    if let Some((read, written)) = storage_bytes() {
+    if let Some(io) = DiskIo::now() {
         for (name, help, bytes) in [
             (
                 "process_io_storage_read_bytes",
                 "Bytes read from disks",
-                read,
+                io.read_bytes,
             ),
             (
                 "process_io_storage_written_bytes",
                 "Bytes written to disks",
-                written,
+                io.written_bytes,
             ),
         ] {
             encoder

@@ -14,7 +14,6 @@ pub mod mirror;
 mod next_records;
 mod outages;
 pub mod peers;
-pub mod process;
 pub mod registries;
 pub mod replicas;
 mod sampler;
