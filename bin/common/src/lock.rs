@@ -146,38 +146,28 @@ fn try_acquire(dir: &Path) -> io::Result<Result<DirLock, LockOwner>> {
             writeln!(file, "{}", std::process::id())?;
             Ok(Ok(DirLock { _file: file }))
         }
-        Err(TryLockError::WouldBlock) => {
-            let mut text = String::new();
-            (&file).take(32).read_to_string(&mut text)?;
-            Ok(Err(text
-                .trim()
-                .parse()
-                .map_or(LockOwner::Unknown, LockOwner::Process)))
-        }
+        Err(TryLockError::WouldBlock) => read_owner(&file).map(Err),
         Err(TryLockError::Error(error)) => Err(error),
     }
 }
 
 /// Who holds the lock, without taking it for longer than the question; creates nothing.
 pub fn holder(dir: &Path) -> io::Result<Option<LockOwner>> {
-    let mut file = match File::open(dir.join(LOCK_FILE)) {
+    let file = match File::open(dir.join(LOCK_FILE)) {
         Ok(file) => file,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(error),
     };
     match file.try_lock_shared() {
         Ok(()) => Ok(None),
-        Err(TryLockError::WouldBlock) => {
-            let mut text = String::new();
-            (&mut file).take(32).read_to_string(&mut text)?;
-            Ok(Some(
-                text.trim()
-                    .parse()
-                    .map_or(LockOwner::Unknown, LockOwner::Process),
-            ))
-        }
+        Err(TryLockError::WouldBlock) => read_owner(&file).map(Some),
         Err(TryLockError::Error(error)) => Err(error),
     }
+}
+
+fn read_owner(file: &File) -> io::Result<LockOwner> {
+    let pid = io::read_to_string(file.take(32))?.trim().parse();
+    Ok(pid.map_or(LockOwner::Unknown, LockOwner::Process))
 }
 
 fn is_alive(pid: u32) -> bool {

@@ -4,7 +4,6 @@ use super::cluster::Cluster;
 use super::error::ClientError;
 use super::requests::{self, text};
 use super::{BROKER_TIMEOUT_MS, mutation};
-use millrace_wire::ErrorCode;
 use millrace_wire::config_codes::{operation, resource};
 use millrace_wire::create_partitions::{CreatePartitionsRequest, CreatePartitionsTopic};
 use millrace_wire::delete_topics::DeleteTopicsRequest;
@@ -14,6 +13,7 @@ use millrace_wire::describe_configs::{
 use millrace_wire::incremental_alter_configs::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
 };
+use millrace_wire::{ErrorCode, Str};
 
 /// The partitions of a topic on the broker that takes changes: 0 if there is no such topic, and `None` if the broker does not say.
 fn partition_count(cluster: &mut Cluster, name: &str) -> Result<Option<i32>, ClientError> {
@@ -26,6 +26,10 @@ fn partition_count(cluster: &mut Cluster, name: &str) -> Result<Option<i32>, Cli
             ErrorCode::UnknownTopicOrPartition => Some(0),
             _ => None,
         }))
+}
+
+fn check_topic(name: &str, code: i16, message: Option<Str>) -> Result<(), ClientError> {
+    ClientError::check(|| format!("topic {name}"), code, message.as_deref())
 }
 
 /// Creates a topic. A partition count or replication factor of -1 selects the broker's default.
@@ -43,13 +47,10 @@ pub fn create_topic(
     };
     mutation::apply(cluster, is_applied, |cluster| {
         let response = cluster.call_controller(&request)?;
-        response.topics.into_iter().try_for_each(|topic| {
-            ClientError::check(
-                || format!("topic {name}"),
-                topic.error_code,
-                topic.error_message.as_deref(),
-            )
-        })
+        response
+            .topics
+            .into_iter()
+            .try_for_each(|topic| check_topic(name, topic.error_code, topic.error_message))
     })
 }
 
@@ -76,13 +77,10 @@ pub fn delete_topic(cluster: &mut Cluster, name: &str) -> Result<(), ClientError
             let version = conn.version::<DeleteTopicsRequest>()?;
             conn.call(&requests::delete_topic(name, BROKER_TIMEOUT_MS, version))
         })?;
-        response.responses.into_iter().try_for_each(|topic| {
-            ClientError::check(
-                || format!("topic {name}"),
-                topic.error_code,
-                topic.error_message.as_deref(),
-            )
-        })
+        response
+            .responses
+            .into_iter()
+            .try_for_each(|topic| check_topic(name, topic.error_code, topic.error_message))
     })
 }
 
@@ -119,13 +117,10 @@ fn send_create_partitions(
         |cluster: &mut Cluster| Ok(partition_count(cluster, name)?.map(|count| count == total));
     mutation::apply(cluster, is_applied, |cluster| {
         let response = cluster.call_controller(&request)?;
-        response.results.into_iter().try_for_each(|topic| {
-            ClientError::check(
-                || format!("topic {name}"),
-                topic.error_code,
-                topic.error_message.as_deref(),
-            )
-        })
+        response
+            .results
+            .into_iter()
+            .try_for_each(|topic| check_topic(name, topic.error_code, topic.error_message))
     })
 }
 
@@ -154,13 +149,10 @@ pub fn alter_configs(
     };
     cluster.retry_if(mutation::is_transient, |cluster| {
         let response = cluster.call_controller(&request)?;
-        response.responses.into_iter().try_for_each(|topic| {
-            ClientError::check(
-                || format!("topic {name}"),
-                topic.error_code,
-                topic.error_message.as_deref(),
-            )
-        })
+        response
+            .responses
+            .into_iter()
+            .try_for_each(|topic| check_topic(name, topic.error_code, topic.error_message))
     })
 }
 

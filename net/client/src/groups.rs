@@ -180,19 +180,8 @@ pub(super) fn call_coordinator<R: Request, T>(
 pub fn list(cluster: &mut Cluster) -> Result<(Vec<GroupListing>, Vec<ClientError>), ClientError> {
     cluster.retry(|cluster| cluster.metadata(Some(&[]), false))?;
     // An unreachable broker is not retried, as its groups move to other coordinators.
-    let should_retry = |error: &ClientError| match error {
-        ClientError::Broker { .. } => is_coordinator_error(error),
-        ClientError::Connect { .. }
-        | ClientError::Io { .. }
-        | ClientError::Handshake { .. }
-        | ClientError::NoLeader(_)
-        | ClientError::Protocol { .. }
-        | ClientError::Encode(_)
-        | ClientError::UnsupportedApi { .. }
-        | ClientError::UnsupportedVersion { .. }
-        | ClientError::TooLarge { .. }
-        | ClientError::NoQuorum { .. }
-        | ClientError::Batch(_) => false,
+    let should_retry = |error: &ClientError| {
+        matches!(error, ClientError::Broker { .. }) && is_coordinator_error(error)
     };
     let (mut groups, mut errors) = (BTreeMap::new(), Vec::new());
     for node in cluster.nodes() {

@@ -190,14 +190,27 @@ pub struct Sample {
 }
 
 impl Sample {
-    pub fn counter(family: &'static MetricFamily, count: u64) -> Sample {
+    fn new(family: &'static MetricFamily, label: Option<String>, reading: SampleValue) -> Sample {
+        let fits = match reading {
+            SampleValue::Counter(_) => matches!(family.kind, MetricType::Counter),
+            SampleValue::Gauge(_) => matches!(family.kind, MetricType::Gauge),
+            SampleValue::Histogram(_) => matches!(family.kind, MetricType::Histogram),
+        };
+        assert!(
+            fits && label.is_some() == family.label.is_some(),
+            "{} is misused",
+            family.name
+        );
         Sample {
             family,
-            label: None,
-            reading: SampleValue::Counter(count),
+            label,
+            reading,
             detail: None,
         }
-        .checked()
+    }
+
+    pub fn counter(family: &'static MetricFamily, count: u64) -> Sample {
+        Sample::new(family, None, SampleValue::Counter(count))
     }
 
     pub fn labeled_counter(
@@ -205,23 +218,11 @@ impl Sample {
         label: impl Into<String>,
         count: u64,
     ) -> Sample {
-        Sample {
-            family,
-            label: Some(label.into()),
-            reading: SampleValue::Counter(count),
-            detail: None,
-        }
-        .checked()
+        Sample::new(family, Some(label.into()), SampleValue::Counter(count))
     }
 
     pub fn gauge(family: &'static MetricFamily, level: f64) -> Sample {
-        Sample {
-            family,
-            label: None,
-            reading: SampleValue::Gauge(level),
-            detail: None,
-        }
-        .checked()
+        Sample::new(family, None, SampleValue::Gauge(level))
     }
 
     pub fn labeled_gauge(
@@ -229,23 +230,11 @@ impl Sample {
         label: impl Into<String>,
         level: f64,
     ) -> Sample {
-        Sample {
-            family,
-            label: Some(label.into()),
-            reading: SampleValue::Gauge(level),
-            detail: None,
-        }
-        .checked()
+        Sample::new(family, Some(label.into()), SampleValue::Gauge(level))
     }
 
     pub fn histogram(family: &'static MetricFamily, spread: HistogramData) -> Sample {
-        Sample {
-            family,
-            label: None,
-            reading: SampleValue::Histogram(spread),
-            detail: None,
-        }
-        .checked()
+        Sample::new(family, None, SampleValue::Histogram(spread))
     }
 
     pub fn labeled_histogram(
@@ -253,13 +242,7 @@ impl Sample {
         label: impl Into<String>,
         spread: HistogramData,
     ) -> Sample {
-        Sample {
-            family,
-            label: Some(label.into()),
-            reading: SampleValue::Histogram(spread),
-            detail: None,
-        }
-        .checked()
+        Sample::new(family, Some(label.into()), SampleValue::Histogram(spread))
     }
 
     /// Whether this is a gauge of the family, and not zero.
@@ -287,20 +270,6 @@ impl Sample {
     pub fn detail(&self, family: &'static MetricFamily) -> Option<&str> {
         let detail = self.detail.as_deref();
         detail.filter(|_| std::ptr::eq(self.family, family))
-    }
-
-    fn checked(self) -> Sample {
-        let fits = match self.reading {
-            SampleValue::Counter(_) => matches!(self.family.kind, MetricType::Counter),
-            SampleValue::Gauge(_) => matches!(self.family.kind, MetricType::Gauge),
-            SampleValue::Histogram(_) => matches!(self.family.kind, MetricType::Histogram),
-        };
-        assert!(
-            fits && self.label.is_some() == self.family.label.is_some(),
-            "{} is misused",
-            self.family.name
-        );
-        self
     }
 
     fn encode(&self, shard: usize, family: &mut MetricEncoder<'_>) -> Result<(), fmt::Error> {
