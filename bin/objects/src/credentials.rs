@@ -3,9 +3,9 @@
 use async_trait::async_trait;
 use millrace_common::failure::Failure;
 use millrace_common::user_input::visible_path;
+use millrace_plumbing::input;
 use millrace_plumbing::text::bare;
 use object_store::CredentialProvider;
-use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -25,13 +25,8 @@ pub(crate) fn variable(name: &str) -> Option<String> {
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, String> {
-    let mut bytes = Vec::new();
-    let read = std::fs::File::open(path)
-        .and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes));
-    if read.map_err(|error| error.to_string())? as u64 > FILE_BYTES_MAX {
-        return Err(format!("it has more than {FILE_BYTES_MAX} bytes"));
-    }
-    Ok(bytes)
+    let bytes = input::read_file(path, FILE_BYTES_MAX).map_err(|error| error.to_string())?;
+    bytes.ok_or_else(|| format!("it has more than {FILE_BYTES_MAX} bytes"))
 }
 
 pub(crate) struct ReloadedFile<C> {

@@ -11,6 +11,7 @@ use millrace_http_server::tls::PortTls;
 use millrace_meta::Overrides;
 use millrace_meta::config::is_reloadable;
 use millrace_net::SettingsValidator;
+use millrace_plumbing::input;
 use millrace_security::pem::on_lines;
 use millrace_security::tls::keystore::{Passwords, StoreError, identity_pem, trusted_pem};
 use millrace_security::tls::principal::PrincipalRules;
@@ -18,7 +19,7 @@ use millrace_security::tls::{
     CipherSuites, ClientAuth, TlsError, TlsIdentity, TlsMaterial, TlsVersions, out_of_date,
 };
 use std::fmt;
-use std::io::{self, Read};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::Thread;
@@ -68,13 +69,8 @@ impl Store {
 }
 
 fn read_bounded(path: &Path) -> io::Result<Vec<u8>> {
-    let mut bytes = Vec::new();
-    let mut file = std::fs::File::open(path)?.take(STORE_BYTES_MAX + 1);
-    if file.read_to_end(&mut bytes)? as u64 > STORE_BYTES_MAX {
-        Err(io::Error::other("the file is larger than 16 MiB"))
-    } else {
-        Ok(bytes)
-    }
+    let bytes = input::read_file(path, STORE_BYTES_MAX)?;
+    bytes.ok_or_else(|| io::Error::other("the file is larger than 16 MiB"))
 }
 
 /// The certificate chain of a keystore whose key is not used. A PEM file may hold an encrypted key without its password.

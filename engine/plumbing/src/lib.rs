@@ -3,6 +3,7 @@
 pub mod backoff;
 pub mod byte_size;
 pub mod host_port;
+pub mod input;
 pub mod properties;
 pub mod text;
 pub mod time;

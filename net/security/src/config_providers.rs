@@ -3,11 +3,10 @@
 //!
 //! Errors name the placeholder and never its value.
 
+use millrace_plumbing::input;
 use millrace_plumbing::{properties, text};
 use regex::Regex;
 use std::collections::BTreeMap;
-use std::fs::File;
-use std::io::Read;
 use std::path::Path;
 
 type Settings = BTreeMap<String, String>;
@@ -109,13 +108,8 @@ fn read(path: &Path, allowed_paths: Option<&str>) -> Result<Vec<u8>, String> {
             return Err(format!("{} is outside allowed.paths", path.display()));
         }
     }
-    let mut bytes = Vec::new();
-    let file = File::open(path).map_err(failed)?;
-    let read = file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes);
-    if read.map_err(failed)? as u64 > FILE_BYTES_MAX {
-        return Err(format!("{} is larger than 1 MiB", path.display()));
-    }
-    Ok(bytes)
+    let bytes = input::read_file(path, FILE_BYTES_MAX).map_err(failed)?;
+    bytes.ok_or_else(|| format!("{} is larger than 1 MiB", path.display()))
 }
 
 #[cfg(test)]

@@ -3,10 +3,10 @@
 use millrace_client_manage::operations::TopicPartition;
 use millrace_common::failure::Failure;
 use millrace_common::user_input::visible_path;
+use millrace_plumbing::input::read_file_or_stdin;
 use millrace_plumbing::text::decode;
 use serde::Deserialize;
 use std::collections::BTreeMap;
-use std::io::Read;
 use std::path::Path;
 
 const FILE_BYTES_MAX: u64 = 64 << 20;
@@ -32,23 +32,10 @@ struct Entry {
 
 /// `-` stands for standard input.
 pub fn read(path: &Path) -> Result<Plan, Failure> {
-    let mut bytes = Vec::new();
-    let read = if path == Path::new("-") {
-        std::io::stdin()
-            .take(FILE_BYTES_MAX + 1)
-            .read_to_end(&mut bytes)
-    } else {
-        std::fs::File::open(path)
-            .and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes))
-    };
-    let length =
-        read.map_err(|error| Failure::new(format!("cannot read {}: {error}", visible_path(path))))?;
-    if length as u64 > FILE_BYTES_MAX {
-        return Err(Failure::new(format!(
-            "{} exceeds the limit of 64 MiB",
-            visible_path(path)
-        )));
-    }
+    let shown = visible_path(path);
+    let bytes = read_file_or_stdin(path, FILE_BYTES_MAX)
+        .map_err(|error| Failure::new(format!("cannot read {shown}: {error}")))?
+        .ok_or_else(|| Failure::new(format!("{shown} exceeds the limit of 64 MiB")))?;
     parse(&bytes).map_err(|why| {
         Failure::new(format!(
             "{} is not a valid reassignment file: {why}",

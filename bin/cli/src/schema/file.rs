@@ -1,10 +1,10 @@
 //! Turns a schema file and its flags into the body of a registry request.
 
 use millrace_common::failure::Failure;
+use millrace_plumbing::input::read_file_or_stdin;
 use millrace_plumbing::text::decode;
 use millrace_schema::types::TEXT_BYTES_MAX;
 use serde_json::{Value, json};
-use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 #[derive(clap::Args)]
@@ -30,26 +30,10 @@ fn reference(text: &str) -> Result<Value, &'static str> {
 }
 
 pub fn read(path: &Path, bytes_max: usize) -> Result<Vec<u8>, Failure> {
-    let failed =
-        |error: io::Error| Failure::new(format!("cannot read {}: {error}", path.display()));
-    let input: Box<dyn Read> = if path == Path::new("-") {
-        Box::new(io::stdin())
-    } else {
-        Box::new(std::fs::File::open(path).map_err(failed)?)
-    };
-    let mut bytes = Vec::new();
-    if input
-        .take(bytes_max as u64 + 1)
-        .read_to_end(&mut bytes)
-        .map_err(failed)?
-        > bytes_max
-    {
-        return Err(Failure::new(format!(
-            "{} exceeds {bytes_max} bytes",
-            path.display()
-        )));
-    }
-    Ok(bytes)
+    let shown = path.display();
+    read_file_or_stdin(path, bytes_max as u64)
+        .map_err(|error| Failure::new(format!("cannot read {shown}: {error}")))?
+        .ok_or_else(|| Failure::new(format!("{shown} exceeds {bytes_max} bytes")))
 }
 
 impl SchemaFile {

@@ -25,7 +25,7 @@ use super::{Config, Settings};
 use crate::failure::Failure;
 use crate::units::{NameValue, NameValues};
 use millrace_meta::Overrides;
-use std::io::Read;
+use millrace_plumbing::input;
 use std::path::{Path, PathBuf};
 
 const FILE_BYTES_MAX: u64 = 1 << 20;
@@ -160,12 +160,6 @@ fn pairs(settings: Overrides) -> NameValues {
 }
 
 fn read_bounded(path: &Path) -> Result<Vec<u8>, String> {
-    let mut bytes = Vec::new();
-    let read = std::fs::File::open(path)
-        .and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes));
-    match read {
-        Ok(len) if len as u64 > FILE_BYTES_MAX => Err(format!("it exceeds {FILE_BYTES_MAX} bytes")),
-        Ok(_) => Ok(bytes),
-        Err(error) => Err(error.to_string()),
-    }
+    let bytes = input::read_file(path, FILE_BYTES_MAX).map_err(|error| error.to_string())?;
+    bytes.ok_or_else(|| format!("it exceeds {FILE_BYTES_MAX} bytes"))
 }
