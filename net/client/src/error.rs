@@ -141,11 +141,7 @@ impl ClientError {
         code: i16,
         message: Option<&str>,
     ) -> Result<(), ClientError> {
-        if code == ErrorCode::None.code() {
-            Ok(())
-        } else {
-            Err(ClientError::broker(what(), code, message))
-        }
+        (code == ErrorCode::None.code()).ok_or_else(|| ClientError::broker(what(), code, message))
     }
 
     /// Whether the same request may succeed later, possibly on another broker.

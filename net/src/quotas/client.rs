@@ -165,11 +165,7 @@ impl ClientQuotas {
         let (meter, allowance) = (&metered.meter, metered.allowance);
         let wait = meter.try_record(count as f64, allowance, rt::now());
         self.throttle(wait);
-        if wait.is_zero() {
-            Ok(())
-        } else {
-            Err(QuotaExceeded)
-        }
+        wait.is_zero().ok_or(QuotaExceeded)
     }
 
     /// The throttle time of the current request.

@@ -3,7 +3,7 @@
 use super::quota_entity::{self, invalid};
 use crate::handlers::common::change::change_metadata;
 use crate::handlers::common::items::{for_each, occurrences};
-use crate::handlers::common::rejection::Rejection;
+use crate::handlers::common::rejection::{Rejection, error_fields};
 use crate::handlers::common::response::impl_has_error;
 use crate::service::Service;
 use millrace_meta::Command;
@@ -36,12 +36,10 @@ pub(crate) async fn handle(
             let command = command(entity, &entry.ops)?;
             change_metadata(service, command, validate_only).await
         };
-        let rejection = rejection.await.err();
+        let (error_code, error_message) = error_fields(rejection.await.err());
         AlteredEntryData {
-            error_code: rejection
-                .as_ref()
-                .map_or(0, |rejection| rejection.code.code()),
-            error_message: rejection.map(|rejection| rejection.message.into()),
+            error_code,
+            error_message,
             entity: entry.entity,
         }
     };

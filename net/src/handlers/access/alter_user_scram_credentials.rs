@@ -2,7 +2,7 @@
 
 use super::scram_codes::hash;
 use crate::handlers::common::change::catch_up;
-use crate::handlers::common::rejection::Rejection;
+use crate::handlers::common::rejection::{Rejection, error_fields};
 use crate::handlers::common::response::impl_has_error;
 use crate::service::Service;
 use millrace_meta::Image;
@@ -84,14 +84,11 @@ pub(crate) async fn handle(
     let first = first.and_then(|name| changes.remove_entry(&name));
     for (user, change) in first.into_iter().chain(changes) {
         let done = apply(service, &user, change).await;
-        let (code, message) = match done {
-            Ok(()) => (ErrorCode::None, None),
-            Err(rejection) => (rejection.code, Some(rejection.message.into())),
-        };
+        let (error_code, error_message) = error_fields(done.err());
         results.push(AlterUserScramCredentialsResult {
             user,
-            error_code: code.code(),
-            error_message: message,
+            error_code,
+            error_message,
         });
     }
     results.sort_by(|a, b| a.user.cmp(&b.user));

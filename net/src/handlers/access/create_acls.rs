@@ -1,7 +1,7 @@
 //! CreateAcls: adds ACLs. Adding an existing ACL succeeds and, as in Kafka, any operation is accepted for any resource type.
 
 use crate::handlers::common::change::change_metadata;
-use crate::handlers::common::rejection::Rejection;
+use crate::handlers::common::rejection::{Rejection, error_fields};
 use crate::handlers::common::response::impl_has_error;
 use crate::service::Service;
 use millrace_meta::access::acls::CLUSTER_NAME;
@@ -43,12 +43,10 @@ pub(crate) async fn handle(service: &Service, request: CreateAclsRequest) -> Cre
         }
     }
     let result = |rule: Result<Acl, Rejection>| {
-        let rejection = rule.err();
+        let (error_code, error_message) = error_fields(rule.err());
         AclCreationResult {
-            error_code: rejection
-                .as_ref()
-                .map_or(0, |rejection| rejection.code.code()),
-            error_message: rejection.map(|rejection| rejection.message.into()),
+            error_code,
+            error_message,
         }
     };
     CreateAclsResponse {

@@ -4,7 +4,7 @@ use crate::advertised::{AdvertisedBrokers, AssignmentError};
 use crate::errors;
 use crate::quotas::QuotaExceeded;
 use millrace_meta::{MetaError, names};
-use millrace_wire::ErrorCode;
+use millrace_wire::{ErrorCode, Str};
 
 /// The name of the metadata's log to clients. It is no topic, but its name is a valid one.
 pub(crate) const METADATA_TOPIC: &str = "__cluster_metadata";
@@ -80,6 +80,14 @@ impl Rejection {
     /// The client is not authorized for the cluster.
     pub(crate) fn cluster_denied() -> Rejection {
         Rejection::new(ErrorCode::ClusterAuthorizationFailed, CLUSTER_DENIED)
+    }
+}
+
+/// The error code and message of a response, which has no error unless there is a rejection.
+pub(crate) fn error_fields(rejection: Option<Rejection>) -> (i16, Option<Str>) {
+    match rejection {
+        None => (ErrorCode::None.code(), None),
+        Some(rejection) => (rejection.code.code(), Some(rejection.message.into())),
     }
 }
 

@@ -5,7 +5,7 @@ use crate::authorizer::Authorizer;
 use crate::client_context::ClientContext;
 use crate::handlers::common::change::change_metadata_as;
 use crate::handlers::common::items::{for_each, occurrences};
-use crate::handlers::common::rejection::Rejection;
+use crate::handlers::common::rejection::{Rejection, error_fields};
 use crate::handlers::common::response::impl_has_error;
 use crate::handlers::configs::broker_loggers;
 use crate::handlers::configs::resource::{ConfigResource, authorize, node_named};
@@ -33,8 +33,8 @@ pub(crate) async fn handle(
     });
     let altered = alter_all(service, client, wanted.collect(), request.validate_only).await;
     let answer = |altered: AlterResult| AlterConfigsResourceResponse {
-        error_code: altered.error.code(),
-        error_message: altered.message,
+        error_code: altered.error_code,
+        error_message: altered.error_message,
         resource_type: altered.kind,
         resource_name: altered.name,
     };
@@ -55,8 +55,8 @@ pub(super) struct ResourceEdit {
 pub(super) struct AlterResult {
     pub(super) kind: i8,
     pub(super) name: Str,
-    pub(super) error: ErrorCode,
-    pub(super) message: Option<Str>,
+    pub(super) error_code: i16,
+    pub(super) error_message: Option<Str>,
 }
 
 /// Changes the settings of several resources, each by itself. Serves AlterConfigs and IncrementalAlterConfigs.
@@ -82,15 +82,12 @@ pub(super) async fn alter_all(
             Ok(()) => alter(service, client, kind, &name, edit, validate_only).await,
             Err(rejection) => Err(rejection),
         };
-        let (error, message) = match altered {
-            Ok(()) => (ErrorCode::None, None),
-            Err(rejection) => (rejection.code, Some(rejection.message.into())),
-        };
+        let (error_code, error_message) = error_fields(altered.err());
         AlterResult {
             kind,
             name,
-            error,
-            message,
+            error_code,
+            error_message,
         }
     };
     for_each(wanted, one).await

@@ -33,8 +33,8 @@ pub(crate) async fn handle(
     });
     let altered = alter_all(service, client, wanted.collect(), request.validate_only).await;
     let answer = |altered: AlterResult| AlterConfigsResourceResponse {
-        error_code: altered.error.code(),
-        error_message: altered.message,
+        error_code: altered.error_code,
+        error_message: altered.error_message,
         resource_type: altered.kind,
         resource_name: altered.name,
     };

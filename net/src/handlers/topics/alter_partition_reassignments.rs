@@ -5,7 +5,7 @@
 
 use crate::advertised::AdvertisedBrokers;
 use crate::handlers::common::change::{change_metadata, wait_for_image};
-use crate::handlers::common::rejection::Rejection;
+use crate::handlers::common::rejection::{Rejection, error_fields};
 use crate::handlers::common::response::impl_has_error;
 use crate::service::Service;
 use millrace_meta::reassignment::{self, ReassignmentRequest};
@@ -71,13 +71,11 @@ pub(crate) async fn handle(
             Ok(_) => None,
             Err(rejection) => Some(rejection.clone()),
         };
+        let (error_code, error_message) = error_fields(rejection);
         ReassignablePartitionResponse {
             partition_index: requested.partition_index,
-            error_code: rejection
-                .as_ref()
-                .map_or(ErrorCode::None, |r| r.code)
-                .code(),
-            error_message: rejection.map(|rejection| rejection.message.into()),
+            error_code,
+            error_message,
         }
     };
     let responses =

@@ -3,7 +3,7 @@
 use crate::client_context::ClientContext;
 use crate::handlers::common::change::{change_metadata_as, too_many_partitions};
 use crate::handlers::common::items::{for_each, occurrences};
-use crate::handlers::common::rejection::Rejection;
+use crate::handlers::common::rejection::{Rejection, error_fields};
 use crate::handlers::common::response::impl_has_error;
 use crate::service::Service;
 use millrace_meta::Command;
@@ -59,13 +59,10 @@ pub(crate) async fn handle(
             let knows_quotas = version >= QUOTA_VERSION_MIN;
             add_partitions(service, client, topic, request.validate_only, knows_quotas).await
         };
-        let (error, error_message) = match result {
-            Ok(()) => (ErrorCode::None, None),
-            Err(rejection) => (rejection.code, Some(rejection.message.into())),
-        };
+        let (error_code, error_message) = error_fields(result.err());
         CreatePartitionsTopicResult {
             name,
-            error_code: error.code(),
+            error_code,
             error_message,
         }
     };

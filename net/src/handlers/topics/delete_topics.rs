@@ -4,7 +4,7 @@ use crate::authorizer::Authorizer;
 use crate::client_context::ClientContext;
 use crate::handlers::common::change::change_metadata_as;
 use crate::handlers::common::items::{for_each, occurrences};
-use crate::handlers::common::rejection::Rejection;
+use crate::handlers::common::rejection::{Rejection, error_fields};
 use crate::handlers::common::response::impl_has_error;
 use crate::service::Service;
 use millrace_meta::access::Operation;
@@ -170,14 +170,11 @@ async fn delete(
         .name
         .or_else(|| topic.as_ref().map(|topic| Str::from(topic.name.clone())));
     let topic_id = topic.map_or(requested.topic_id, |topic| Uuid::from_bytes(topic.id.0));
-    let (error, error_message) = match result {
-        Ok(()) => (ErrorCode::None, None),
-        Err(rejection) => (rejection.code, Some(rejection.message.into())),
-    };
+    let (error_code, error_message) = error_fields(result.err());
     DeletableTopicResult {
         name,
         topic_id,
-        error_code: error.code(),
+        error_code,
         error_message,
     }
 }

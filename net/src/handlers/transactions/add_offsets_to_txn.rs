@@ -60,9 +60,7 @@ fn authorize(authorizer: &Authorizer, request: &AddOffsetsToTxnRequest) -> Resul
     if !authorizer.transactional_id(Operation::Write, &request.transactional_id) {
         return Err(ErrorCode::TransactionalIdAuthorizationFailed);
     }
-    if authorizer.group(Operation::Read, &request.group_id) {
-        Ok(())
-    } else {
-        Err(ErrorCode::GroupAuthorizationFailed)
-    }
+    authorizer
+        .group(Operation::Read, &request.group_id)
+        .ok_or(ErrorCode::GroupAuthorizationFailed)
 }
