@@ -5,7 +5,7 @@
 use super::assignor::{self, PartitionCounts, RANGE, ROUND_ROBIN, Subscription};
 use millrace_client::assignment::{self, Assignment, CONSUMER};
 use millrace_client::dial::Timeouts;
-use millrace_client::groups::Coordinator;
+use millrace_client::groups::{Coordinator, commit_request};
 use millrace_client::{ClientError, Cluster};
 use millrace_common::command::{coordinators, interrupt};
 use millrace_common::failure::Failure;
@@ -13,9 +13,7 @@ use millrace_common::position::PartitionOffsets;
 use millrace_wire::heartbeat::HeartbeatRequest;
 use millrace_wire::join_group::{JoinGroupRequest, JoinGroupRequestProtocol, JoinGroupResponse};
 use millrace_wire::leave_group::{LeaveGroupRequest, MemberIdentity};
-use millrace_wire::offset_commit::{
-    OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
-};
+use millrace_wire::offset_commit::OffsetCommitRequest;
 use millrace_wire::sync_group::{SyncGroupRequest, SyncGroupRequestAssignment};
 use millrace_wire::{ErrorCode, Request, Str};
 use std::collections::BTreeMap;
@@ -225,31 +223,15 @@ impl Member {
         offsets: &TopicOffsets,
         epochs: &BTreeMap<(String, i32), i32>,
     ) -> Result<(), ClientError> {
-        let partition = |topic: &str, (index, offset): (&i32, &i64)| OffsetCommitRequestPartition {
-            partition_index: *index,
-            committed_offset: *offset,
-            committed_leader_epoch: epochs
-                .get(&(topic.to_owned(), *index))
-                .copied()
-                .unwrap_or(-1),
-            committed_metadata: Some(Str::default()),
-        };
-        let topics = offsets
-            .iter()
-            .map(|(topic, offsets)| OffsetCommitRequestTopic {
-                name: Str::from(topic.clone()),
-                partitions: offsets
-                    .iter()
-                    .map(|offset| partition(topic, offset))
-                    .collect(),
-                ..Default::default()
-            });
+        let offsets = offsets.iter().flat_map(|(topic, offsets)| {
+            offsets
+                .iter()
+                .map(|(index, offset)| ((topic.clone(), *index), *offset))
+        });
         let request = OffsetCommitRequest {
-            group_id: self.group.clone(),
             generation_id_or_member_epoch: self.generation,
             member_id: self.id.clone(),
-            topics: topics.collect(),
-            ..Default::default()
+            ..commit_request(&self.group, &offsets.collect(), epochs)
         };
         self.retry(cluster, |member, cluster, coordinator| {
             let response = cluster.with_node(coordinator.node, |conn| {
