@@ -16,7 +16,7 @@ use std::sync::Arc;
 pub use crate::node::metrics::ShardMetrics;
 pub use crate::node::{
     DataDirsReport, EngineHandle, Mailboxes, PEER_PORT, PeerOptions, Placement, StartError,
-    check_data_dirs, locate, resolve_node_id,
+    check_data_dirs, locate,
 };
 pub use crate::peers::access::{IGNORED_ACLS, NodeAccess};
 pub use crate::peers::identity::{IdentityError, NODE_NAME, PeerIdentity};

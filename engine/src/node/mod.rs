@@ -36,7 +36,7 @@ mod survey;
 pub(crate) use directory_file::DirectoryFile;
 pub(crate) use identity::DirectoryIdentity;
 pub use mailboxes::{EngineHandle, Mailboxes};
-pub use node_id::{Placement, locate, resolve_node_id};
+pub use node_id::{Placement, locate};
 pub(crate) use old_journal::{CORRUPT_MARKER, mark_corrupt_journal};
 pub use own_address::{PEER_PORT, PeerOptions};
 pub use start::{StartError, start};

@@ -97,39 +97,6 @@ pub async fn locate(
     located
 }
 
-/// The ID stored in the directory, else `place`, else an unused ID in the cluster of the seeds, which then registers this node under
-/// `address`. Unlike this function, [`locate`] also recognizes a member that has lost its disk.
-///
-/// # Errors
-/// The directory cannot be read, or the cluster rejects this node.
-pub async fn resolve_node_id(
-    data_dir: &Path,
-    place: Option<NodeId>,
-    seeds: &[String],
-    address: &str,
-    identity: Option<PeerIdentity>,
-) -> Result<NodeId, StartError> {
-    let mut lookup = NodeIdLookup::new(data_dir, seeds, identity).await?;
-    if let Some(known) = lookup.stored_id.or(place) {
-        return Ok(known);
-    }
-    let own = OwnAddress {
-        listen: Vec::new(),
-        advertised: address.to_string(),
-        seed: None,
-        names: Vec::new(),
-        unresolved: Vec::new(),
-    };
-    let mut progress = ProgressLog::new();
-    loop {
-        match lookup.attempt(&own).await? {
-            Attempt::Found(node_id) => return Ok(node_id),
-            Attempt::Waiting(why) => progress.log(|| why),
-        }
-        rt::sleep(RETRY_INTERVAL).await;
-    }
-}
-
 /// The addresses of the other members in the stored metadata.
 async fn stored_peers(data_dir: &Path) -> Vec<String> {
     // Opening the metadata reports a read error later.

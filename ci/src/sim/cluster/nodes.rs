@@ -8,7 +8,7 @@ use crate::sim::write_through::{
     WriteThroughCounts, WriteThroughMode, erase_delay_ms, erase_delay_setting,
 };
 use millrace_engine::api::{
-    Broker, ClusterConfig, EngineConfig, EngineHandle, Mailboxes, SmallParts,
+    Broker, ClusterConfig, EngineConfig, EngineHandle, Mailboxes, PeerOptions, SmallParts,
 };
 use millrace_engine::mirror::source::MirrorSource;
 use millrace_meta::{
@@ -66,6 +66,16 @@ pub fn client_address(node: i32) -> SocketAddr {
 
 pub fn machine(node: i32) -> NodeId {
     NodeId(node as u32)
+}
+
+/// The options of a new node that knows only the seeds. Gives its machine an address, which the node then advertises.
+pub(super) fn joining_options(sim: &Sim, node: i32) -> PeerOptions {
+    let ip = address(node, PEER_PORT).ip();
+    sim.net().set_addresses(machine(node), &[ip]);
+    PeerOptions {
+        seeds: Vec::from(NODES.map(|seed| address(seed, PEER_PORT).to_string())),
+        ..PeerOptions::default()
+    }
 }
 
 /// Broker settings by name.

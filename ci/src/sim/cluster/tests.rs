@@ -1,7 +1,7 @@
 //! Scripted tests of a simulated cluster, one per guarantee, and a few random simulation runs. All timeouts are in virtual time.
 
 use super::client::{Client, GROUP, TOPIC};
-use super::nodes::{ADDRESSES, CONVERGENCE_TIMEOUT, Cluster, NODES, PEER_PORT, address, machine};
+use super::nodes::{ADDRESSES, CONVERGENCE_TIMEOUT, Cluster, NODES, joining_options, machine};
 use super::share_group::ShareMember;
 use super::simulation;
 use super::transactions::{self, TXN_RECORDS, TxnOutcome};
@@ -11,7 +11,7 @@ use millrace_base::injected_bug::InjectedBug;
 use millrace_coord::share::SHARE_TOPIC;
 use millrace_coord::txn::TXN_TOPIC;
 use millrace_coord::{GROUP_TOPIC, partition_of};
-use millrace_engine::api::resolve_node_id;
+use millrace_engine::api::locate;
 use millrace_meta::QuorumRole;
 use millrace_rt as rt;
 use millrace_rt::sim::{CrashPolicy, NodeId, Sim, SimConfig};
@@ -327,19 +327,19 @@ fn concurrently_joining_nodes_get_distinct_ids() {
     let cluster = Cluster::new(&sim);
     sim.block_on(async {
         cluster.start_all().await.unwrap();
-        let seeds = NODES.map(|node| address(node, PEER_PORT).to_string());
         let numbers = [4, 5, 6].map(|node| {
-            let (own, seeds) = (address(node, PEER_PORT).to_string(), seeds.clone());
+            let options = joining_options(&sim, node);
             let picking = async move {
                 let dir = Path::new("/data");
                 rt::fs::create_dir_all(dir).await?;
-                resolve_node_id(dir, None, &seeds, &own, None).await
+                locate(dir, &options, None).await
             };
             sim.spawn_on(machine(node), picking)
         });
         let mut found = Vec::new();
         for number in numbers {
-            found.push(number.outcome().await.expect("the machine runs").unwrap().0);
+            let located = number.outcome().await.expect("the machine runs");
+            found.push(located.unwrap().node_id.0);
         }
         found.sort();
         assert_eq!(found, [4, 5, 6]);

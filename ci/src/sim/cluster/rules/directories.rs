@@ -2,8 +2,8 @@
 
 use super::scenario::*;
 use crate::sim::cluster::client::{Client, TOPIC};
-use crate::sim::cluster::nodes::{Cluster, NODES, PEER_PORT, address, machine};
-use millrace_engine::api::resolve_node_id;
+use crate::sim::cluster::nodes::{Cluster, NODES, joining_options, machine};
+use millrace_engine::api::locate;
 use millrace_rt as rt;
 use millrace_rt::sim::CrashPolicy;
 use millrace_wire::delete_topics::DeleteTopicsRequest;
@@ -81,15 +81,15 @@ fn disk_is_replaced_while_the_whole_cluster_restarts() {
 
 /// Lets a new node ask the cluster for a node ID, which makes its directory ID known.
 async fn request_node_id(cluster: &Cluster) -> i32 {
-    let request = async {
-        let seeds = NODES.map(|node| address(node, PEER_PORT).to_string());
+    let options = joining_options(&cluster.sim, 4);
+    let request = async move {
         let dir = Path::new("/data");
         rt::fs::create_dir_all(dir).await?;
         rt::fs::sync_dir(Path::new("/")).await?;
-        resolve_node_id(dir, None, &seeds, &address(4, PEER_PORT).to_string(), None).await
+        locate(dir, &options, None).await
     };
     let assigned = cluster.sim.spawn_on(machine(4), request).outcome().await;
-    assigned.expect("the machine runs").unwrap().0
+    assigned.expect("the machine runs").unwrap().node_id.0
 }
 
 #[test]
