@@ -321,7 +321,7 @@ fn truncated() -> io::Error {
     bad("snappy block is truncated")
 }
 
-fn bad(what: &'static str) -> io::Error {
+pub(crate) fn bad(what: &'static str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, what)
 }
 

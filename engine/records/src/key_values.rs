@@ -2,7 +2,7 @@
 
 use crate::build;
 use crate::framing;
-use crate::inflate::inflate;
+use crate::inflate::{bad, inflate};
 use crate::{BatchHeader, Codec};
 use bytes::Bytes;
 use millrace_types::Producer;
@@ -149,10 +149,6 @@ fn nullable<'a>(rest: &mut &'a [u8]) -> Option<Option<&'a [u8]>> {
 
 fn length(rest: &mut &[u8]) -> Option<usize> {
     usize::try_from(framing::long(rest)?).ok()
-}
-
-fn bad(what: &'static str) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, what)
 }
 
 #[cfg(test)]

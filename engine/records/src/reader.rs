@@ -1,7 +1,7 @@
 //! Iterates over the records of a stored batch. Holds one record in memory, and yields to other tasks while decompressing.
 
 use crate::framing::{self, long};
-use crate::inflate::inflate;
+use crate::inflate::{bad, inflate};
 use crate::{BatchHeader, Codec};
 use millrace_rt as rt;
 use millrace_types::limits::{
@@ -121,8 +121,4 @@ fn parse(bytes: &[u8]) -> Option<Record<'_>> {
         has_value,
         rest: unchanged,
     })
-}
-
-fn bad(what: &'static str) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, what)
 }

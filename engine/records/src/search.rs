@@ -1,6 +1,6 @@
 //! Searches a stored batch for a record by timestamp. Each step decompresses a bounded amount, and the search ends on any input.
 
-use super::inflate::inflate;
+use super::inflate::{bad, inflate};
 use crate::framing;
 use crate::{BatchError, BatchHeader, Codec};
 use millrace_rt as rt;
@@ -218,10 +218,6 @@ impl<'a> Search<'a> {
         let value = framing::long_from(|| self.byte(rest))?;
         value.ok_or_else(|| bad("varint is too long"))
     }
-}
-
-fn bad(what: &'static str) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, what)
 }
 
 impl From<BatchError> for io::Error {

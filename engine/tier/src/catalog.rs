@@ -104,12 +104,7 @@ impl Root {
             .any(|section| !names.contains(&section.name)))
     }
 
-    /// Deletes the sections that no later root can reference.
-    pub async fn sweep(&self, bucket: &Bucket) -> Result<(), TierError> {
-        self.sweep_as_of(bucket, self).await
-    }
-
-    /// Deletes those of them that an `earlier` root had already dropped.
+    /// Deletes the sections that no later root can reference, and that an `earlier` root had already dropped.
     pub async fn sweep_as_of(&self, bucket: &Bucket, earlier: &Root) -> Result<(), TierError> {
         let mut orphans = list_sections(bucket).await?;
         orphans.retain(|name| name.version < self.version.min(earlier.version));

@@ -121,7 +121,7 @@ fn blocks(len: u64) -> u64 {
     len.div_ceil(PAGE) * PAGE
 }
 
-fn errno(n: i32) -> io::Error {
+pub(super) fn errno(n: i32) -> io::Error {
     io::Error::from_raw_os_error(n)
 }
 

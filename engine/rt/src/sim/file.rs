@@ -8,12 +8,8 @@ use std::rc::Rc;
 
 use super::super::file::{DirectBuf, OpenOptions, Overwritable};
 use super::core::{Core, current};
-use super::disk::{Direction, Disk, Entry, FaultOp, Ino};
+use super::disk::{Direction, Disk, Entry, FaultOp, Ino, errno};
 use super::{NodeId, SimDisk};
-
-fn errno(n: i32) -> io::Error {
-    io::Error::from_raw_os_error(n)
-}
 
 impl SimDisk {
     /// With `true`, direct-I/O files cannot be written or opened for writing: both fail with EROFS.

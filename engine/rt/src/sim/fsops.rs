@@ -9,12 +9,8 @@ use std::rc::Rc;
 use super::super::file::OpenOptions;
 use super::super::fs::{DirEntry, Space, Stat, parent, tmp_name};
 use super::core::Core;
-use super::disk::{Disk, Entry, FaultOp};
+use super::disk::{Disk, Entry, FaultOp, errno};
 use super::{NodeId, SimFile};
-
-fn errno(n: i32) -> io::Error {
-    io::Error::from_raw_os_error(n)
-}
 
 /// The simulated file system of the calling task's node.
 pub(crate) struct SimFs {

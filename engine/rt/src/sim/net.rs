@@ -14,15 +14,12 @@ use super::super::net::{Peer, TcpStats};
 use super::super::time::Mono;
 use super::NodeId;
 use super::core::{Core, current};
+use super::disk::errno;
 
 type SockId = u64;
 
 /// Linux's minimum.
 const RETRANSMISSION_TIMEOUT: Duration = Duration::from_millis(200);
-
-fn errno(n: i32) -> io::Error {
-    io::Error::from_raw_os_error(n)
-}
 
 struct Piece {
     at: Mono,

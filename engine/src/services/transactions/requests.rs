@@ -184,12 +184,8 @@ impl Transactions {
         Some(names)
     }
 
-    /// The transactional ids of all shards, in no particular order.
-    pub async fn list(&self) -> Result<Vec<ListedTxn>, TxnError> {
-        self.list_matching(Arc::new(|_| true)).await
-    }
-
-    /// Like [`Transactions::list`], but each coordinator copies only the IDs that `is_wanted` accepts. There may be millions of others.
+    /// The transactional IDs of all shards, in no particular order. Each coordinator copies only those that `is_wanted` accepts: there may
+    /// be millions of others.
     pub async fn list_matching(
         &self,
         is_wanted: Arc<dyn Fn(&ListedTxn) -> bool + Send + Sync>,
