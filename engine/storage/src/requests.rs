@@ -193,21 +193,6 @@ pub struct ListedOffset {
     pub leader_epoch: LeaderEpoch,
 }
 
-/// Size of one partition on disk.
-#[derive(Clone, Copy, Debug)]
-pub struct PartitionUsage {
-    pub partition: PartitionId,
-    pub bytes: u64,
-}
-
-#[derive(Clone, Debug)]
-pub struct LogDirs {
-    pub path: String,
-    pub total_bytes: u64,
-    pub usable_bytes: u64,
-    pub partitions: Vec<PartitionUsage>,
-}
-
 /// One data directory of a node.
 #[derive(Clone, Debug)]
 pub struct LogDirDescription {

@@ -332,15 +332,6 @@ fn future_replica_follows_the_rate_limit() {
         assert!((1_400_000..1_550_000).contains(&future.bytes), "{future:?}");
         let (dir, current) = described(&broker, ID, false).await.unwrap();
         assert_eq!((dir.as_str(), current.offset_lag), (DIRS[0], 0));
-        assert_eq!(broker.partitions.log_dir(), DIRS[0]);
-        let all = broker.partitions.log_dirs().await.unwrap().partitions;
-        assert_eq!(
-            all.iter()
-                .find(|usage| usage.partition == ID)
-                .unwrap()
-                .bytes,
-            current.bytes
-        );
         set_rate(&broker, None).await;
         sleep_ms(500).await;
         assert_eq!(described(&broker, ID, true).await, None);

@@ -67,11 +67,6 @@ pub struct Sweep {
 }
 
 impl Sweep {
-    /// Covers the objects before the first extent, and those that were begun on `from_version` or later. Deletes them without a delay.
-    pub fn new(from_version: u64) -> Sweep {
-        Sweep::limited_to(Some(Deletion::IMMEDIATE), from_version, Offset::ZERO)
-    }
-
     /// Deletes only what is `due`, and nothing that may hold records which the manifest lacks below `local_start`.
     pub fn limited_to(due: Option<Deletion>, from_version: u64, local_start: Offset) -> Sweep {
         Sweep {

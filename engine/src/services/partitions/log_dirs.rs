@@ -85,7 +85,7 @@ impl Partitions {
 }
 
 /// A data directory as Kafka's tools expect it: absolute, and without a trailing slash, because they compare paths as strings.
-pub(super) fn log_dir_name(dir: &Path) -> String {
+fn log_dir_name(dir: &Path) -> String {
     let absolute = std::path::absolute(dir);
     let normalized: PathBuf = absolute.as_deref().unwrap_or(dir).components().collect();
     normalized.display().to_string()

@@ -1,16 +1,11 @@
-//! Partition requests other than produce and fetch: ListOffsets, OffsetForLeaderEpoch, DeleteRecords, DescribeProducers and the
-//! sizes of partitions.
+//! Partition requests other than produce and fetch: ListOffsets, OffsetForLeaderEpoch, DeleteRecords and DescribeProducers.
 
-use super::log_dirs::log_dir_name;
 use super::{Partitions, tier};
 use crate::shard::Shard;
 use millrace_base::error::PartitionError;
 use millrace_records::search::{RecordTime, TimestampQuery};
 use millrace_rt::{self as rt, Mono};
-use millrace_storage::data_dirs::DataDirIndex;
-use millrace_storage::requests::{
-    ActiveProducer, Diverging, ListedOffset, LogDirs, OffsetSpec, PartitionUsage,
-};
+use millrace_storage::requests::{ActiveProducer, Diverging, ListedOffset, OffsetSpec};
 use millrace_types::{LeaderEpoch, Offset, PartitionId};
 use std::future::{Future, poll_fn};
 use std::pin::pin;
@@ -279,31 +274,6 @@ impl Partitions {
         .await
     }
 
-    /// The space of the first data directory, and the partitions in all of them. [`Partitions::describe_log_dirs`] tells them apart.
-    pub async fn log_dirs(&self) -> Result<LogDirs, PartitionError> {
-        let space = rt::fs::space(&self.shard.config.data_dir).await;
-        let space = space.map_err(|e| PartitionError::Storage(e.to_string()))?;
-        let mut partitions = Vec::new();
-        for shard in 0..self.shard.shards {
-            let sizes = self
-                .shard
-                .invoke_on(shard, |shard| async move { shard.partitions().sizes() })
-                .await;
-            partitions.extend(sizes.ok_or(PartitionError::Stopping)?);
-        }
-        Ok(LogDirs {
-            path: self.log_dir(),
-            total_bytes: space.total,
-            usable_bytes: space.free + self.disk_space().pooled_bytes_of(DataDirIndex::FIRST),
-            partitions,
-        })
-    }
-
-    /// The first data directory, as the absolute path that Kafka's tools expect.
-    pub fn log_dir(&self) -> String {
-        log_dir_name(&self.shard.config.data_dir)
-    }
-
     /// The idempotent and transactional producers of a partition. Any replica can serve this.
     pub async fn active_producers(
         &self,
@@ -314,20 +284,5 @@ impl Partitions {
             Ok(replica.log.with_producers(|producers| producers.describe()))
         })
         .await
-    }
-
-    /// The sizes of all partitions that this shard owns, including those not in memory.
-    fn sizes(&self) -> Vec<PartitionUsage> {
-        let replicas = self.state.replicas.borrow();
-        self.shard
-            .owned_partitions()
-            .into_iter()
-            .map(|id| PartitionUsage {
-                partition: id,
-                bytes: replicas
-                    .get(&id)
-                    .map_or(0, |replica| replica.log.segments().bytes()),
-            })
-            .collect()
     }
 }
