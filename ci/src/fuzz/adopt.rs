@@ -2,6 +2,7 @@
 
 use millrace_engine::offline::formats::kafka;
 use millrace_records::crc32c;
+use millrace_storage::log::directory::parse_topic_id;
 use millrace_types::Offset;
 
 /// Any of the files: each reader gets the bytes. A producer snapshot also with its checksum put right.
@@ -12,7 +13,7 @@ pub fn adopt(data: &[u8]) {
     if let Ok(Some(epoch)) = kafka::latest_epoch(data) {
         assert!(data.len() > epoch.to_string().len());
     }
-    if let Ok(id) = kafka::parse_topic_id(data) {
+    if let Ok(id) = parse_topic_id(data) {
         assert!(!id.is_nil());
     }
     producers(data);

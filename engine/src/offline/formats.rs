@@ -6,5 +6,4 @@ pub use crate::offline::inspect::walk::{Seen, Walker};
 /// The small files of an Apache Kafka log directory.
 pub mod kafka {
     pub use crate::offline::adopt::source::{latest_epoch, offsets, producers};
-    pub use millrace_storage::log::directory::parse_topic_id;
 }

@@ -6,10 +6,11 @@ use super::transaction_ends::TransactionEnds;
 use bytes::Bytes;
 use millrace_common::config::data_dirs::expand;
 use millrace_common::failure::Failure;
-use millrace_engine::offline::inspect::dump::{EntryKind, Item, dump};
+use millrace_engine::offline::inspect::dump::{Item, dump};
 use millrace_formats::record::Format;
 use millrace_records::{BatchHeader, Codec};
 use millrace_rt as rt;
+use millrace_storage::journal::entry::EntryKind;
 use millrace_wire::batch::Batch;
 use serde_json::json;
 use std::io::{self, Write};
@@ -421,8 +422,8 @@ impl<'a, W: Write> Printer<'a, W> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use millrace_engine::offline::inspect::dump::CommitHeader;
     use millrace_records::build;
+    use millrace_storage::journal::entry::CommitHeader;
     use millrace_types::JournalSequence;
 
     /// The records that are exported from a journal file with a commit of one record for each of the generations 2 and 3.

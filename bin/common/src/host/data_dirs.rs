@@ -2,7 +2,8 @@
 
 use super::Finding;
 use crate::user_input::IN_USE;
-use millrace_engine::offline::inspect::{DIRECTORY_FILE, RecordedDirs};
+use millrace_engine::offline::inspect::RecordedDirs;
+use millrace_storage::manifest::DIRECTORY_FILE;
 use std::io::{self, ErrorKind, Read};
 use std::path::{Path, PathBuf};
 

@@ -4,17 +4,16 @@ use super::extent::checkpointed_bytes;
 use millrace_base::unreadable::LossyFile;
 use millrace_records::BatchHeader;
 use millrace_rt as rt;
-use millrace_storage::journal::digest::Digest;
-use millrace_storage::journal::entry::{HEADER_BYTES, JournalId, body_crc, entries};
+use millrace_storage::journal::digest::{Digest, SegmentName};
+use millrace_storage::journal::entry::{
+    CommitHeader, EntryHeader, EntryKind, HEADER_BYTES, JournalId, body_crc, entries,
+};
 use millrace_types::limits::{
     BATCH_BYTES_MAX, BATCH_HEADER_BYTES, BLOCK_BYTES, IO_BYTES_MAX, JOURNAL_FILE_BYTES,
 };
 use std::io;
 use std::ops::Range;
 use std::path::Path;
-
-pub use millrace_storage::journal::digest::SegmentName;
-pub use millrace_storage::journal::entry::{CommitHeader, EntryHeader, EntryKind};
 
 /// A part of a file, in file order.
 pub enum Item<'a> {

@@ -19,7 +19,6 @@ use std::path::{Path, PathBuf};
 
 pub use directory::require_data_directory;
 pub use layout::RecordedDirs;
-pub use millrace_storage::manifest::DIRECTORY_FILE;
 pub use verify::verify;
 
 /// The data directories of a node and its journals.
