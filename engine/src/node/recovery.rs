@@ -166,11 +166,7 @@ impl<'a> Recovery<'a> {
                     continue;
                 }
                 self.shard.partitions().restore(state)?;
-                let replica = self
-                    .shard
-                    .partitions()
-                    .get_or_recover(state.id)
-                    .map_err(io::Error::other)?;
+                let replica = self.replica(state.id)?;
                 replica.log.raise_log_start(state.log_start, rt::now());
                 if may_be_reset(state) {
                     replica.log.remove_discarded_segments().await?;
@@ -203,8 +199,7 @@ impl<'a> Recovery<'a> {
         }
         let reset = replay.states.values().filter(|state| may_be_reset(state));
         for state in reset.filter(|state| !scan.may_have_lost(state.id)) {
-            let replica = self.shard.partitions().get_or_recover(state.id);
-            let replica = replica.map_err(io::Error::other)?;
+            let replica = self.replica(state.id)?;
             replica.log.remove_discarded_segments().await?;
         }
         if !old.directories.is_empty() {
@@ -238,11 +233,7 @@ impl<'a> Recovery<'a> {
             flushed.map_err(io::Error::other)?;
         }
         for (id, start) in &replay.log_starts {
-            let replica = self
-                .shard
-                .partitions()
-                .get_or_recover(*id)
-                .map_err(io::Error::other)?;
+            let replica = self.replica(*id)?;
             replica.log.raise_log_start(*start, rt::now());
         }
         self.check_durable_ends(dir, &replay);
@@ -409,9 +400,13 @@ impl<'a> Recovery<'a> {
         Ok(())
     }
 
+    fn replica(&self, id: PartitionId) -> io::Result<Rc<Replica>> {
+        let replica = self.shard.partitions().get_or_recover(id);
+        replica.map_err(io::Error::other)
+    }
+
     async fn replay_truncation(&self, entry: &EntryHeader, replay: &mut Replay) -> io::Result<()> {
-        let replica = self.shard.partitions().get_or_recover(entry.partition);
-        let replica = replica.map_err(io::Error::other)?;
+        let replica = self.replica(entry.partition)?;
         let generation = entry.truncation_generation;
         if generation <= replica.log.summary().truncation_generation {
             return Ok(()); // The checkpoint is newer.
@@ -439,11 +434,7 @@ impl<'a> Recovery<'a> {
         replay: &mut Replay,
     ) -> io::Result<()> {
         let id = entry.partition;
-        let replica = self
-            .shard
-            .partitions()
-            .get_or_recover(id)
-            .map_err(io::Error::other)?;
+        let replica = self.replica(id)?;
         let known_below = replay.states.get(&id).map_or(Offset::ZERO, |s| s.durable);
         if replica.log.log_end() > entry.base_offset {
             return Ok(());
@@ -485,11 +476,7 @@ impl<'a> Recovery<'a> {
         if !replay.restored.insert(id) {
             return Ok(());
         }
-        let replica = self
-            .shard
-            .partitions()
-            .get_or_recover(id)
-            .map_err(io::Error::other)?;
+        let replica = self.replica(id)?;
         let fresh = replica.log.checkpoint_state();
         let state = replay.states.get(&id).unwrap_or(&fresh);
         remove_unlisted_segments(&replica.log.dir.path(), state).await?;
@@ -545,11 +532,7 @@ impl<'a> Recovery<'a> {
         }
         let unproven = replay.seen_partitions.difference(&replay.proven_complete);
         for id in unproven.filter(|id| scan.may_have_lost(**id)) {
-            let replica = self
-                .shard
-                .partitions()
-                .get_or_recover(*id)
-                .map_err(io::Error::other)?;
+            let replica = self.replica(*id)?;
             let end = replica.log.log_end();
             tracing::error!(partition = %replica.log.dir.display(), from = %end, "partition offline: records from this offset on may be lost");
             replica.log.corruption().on_records_lost();

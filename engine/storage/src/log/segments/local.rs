@@ -181,12 +181,7 @@ impl LocalSegments<'_> {
         let swap_version = self.log.swaps.version();
         let (open, disk_bytes, has_file, sums) = {
             let state = self.log.state.borrow();
-            let Some(segment) = state.segments.get(base) else {
-                return Err(io::Error::new(
-                    io::ErrorKind::NotFound,
-                    "the segment was deleted",
-                ));
-            };
+            let segment = state.segments.get(base).ok_or_else(segment_deleted)?;
             (
                 segment.files.clone(),
                 segment.disk_bytes,
@@ -293,12 +288,7 @@ impl SegmentSource for LocalSegments<'_> {
         let interval = u64::from(self.log.config.borrow().index_interval_bytes);
         let from = {
             let state = self.log.state.borrow();
-            let Some(segment) = state.segments.get(base) else {
-                return Err(io::Error::new(
-                    io::ErrorKind::NotFound,
-                    "the segment was deleted",
-                ));
-            };
+            let segment = state.segments.get(base).ok_or_else(segment_deleted)?;
             let entry = segment.index.entry_for(relative);
             if segment.index_from == 0 || entry.is_some() {
                 return Ok(entry);
@@ -359,4 +349,8 @@ impl SegmentRead for SegmentFiles {
     fn log_path(&self) -> PathBuf {
         SegmentFiles::log_path(self)
     }
+}
+
+fn segment_deleted() -> io::Error {
+    io::Error::new(io::ErrorKind::NotFound, "the segment was deleted")
 }
