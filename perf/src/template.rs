@@ -417,7 +417,7 @@ mod tests {
                 codec.name()
             );
             let batch = Batch::decode(built.bytes).expect("a sound batch");
-            assert_eq!(batch.header.compression().expect("known"), codec);
+            assert_eq!(batch.compression().expect("known"), codec);
             let records = batch.records(plain * 2).expect("decompresses");
             assert_eq!(records.count() as u64, built.records);
         }

@@ -70,14 +70,7 @@ fn check(data: &[u8]) {
         return;
     };
     let theirs = &batch.header;
-    assert_eq!(
-        (theirs.base_offset, theirs.record_count, theirs.producer_id),
-        (whole.base_offset.0, whole.record_count, whole.producer_id)
-    );
-    assert_eq!(
-        (theirs.is_control(), theirs.is_append_time()),
-        (whole.is_control(), whole.is_log_append_time())
-    );
+    assert_eq!(*theirs, whole);
     let records = records(&batch);
     let looked = look(data);
     let Some(records) = records else {
@@ -148,11 +141,11 @@ fn same_answers(batch: &Batch, records: &[Record], newest: Newest) {
     // By delta, because the last offset of an arbitrary header may overflow.
     let deltas = 0..=i64::from(header.last_offset_delta);
     let outside =
-        |record: &Record| !deltas.contains(&record.offset.wrapping_sub(header.base_offset));
+        |record: &Record| !deltas.contains(&record.offset.wrapping_sub(header.base_offset.0));
     if header.record_count < 0 || records.iter().any(outside) {
         return;
     }
-    if batch.header.is_append_time() {
+    if batch.header.is_log_append_time() {
         return;
     }
     let mut expected: Option<(i64, i64)> = None;
@@ -166,7 +159,7 @@ fn same_answers(batch: &Batch, records: &[Record], newest: Newest) {
 
 /// The same records in a new batch are the same when read.
 fn rebuild(batch: &Batch, records: &[Record]) {
-    let compression = match batch.header.compression() {
+    let compression = match batch.compression() {
         Ok(compression) if !records.is_empty() => compression,
         Ok(_) | Err(CompressError::Unknown { .. }) => return,
         Err(error) => panic!("records were read: {error}"),

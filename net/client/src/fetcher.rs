@@ -227,7 +227,7 @@ impl Fetcher {
         };
         let mut aborted = AbortedTransactions::new(part.aborted_transactions);
         while let Some(batch) = Batch::take(&mut bytes).map_err(|e| corrupt(&e, position.offset))? {
-            position.epoch = batch.header.leader_epoch;
+            position.epoch = batch.header.leader_epoch.0;
             let is_aborted = aborted.is_aborted(&batch, DECOMPRESSED_BYTES_MAX);
             let is_aborted = is_aborted.map_err(|e| corrupt(&e, position.offset))?;
             if !is_aborted && !batch.header.is_control() {
@@ -246,7 +246,7 @@ impl Fetcher {
                     }
                 }
             }
-            position.offset = position.offset.max(batch.header.next_offset());
+            position.offset = position.offset.max(batch.header.next_offset().0);
         }
         if got_bytes && position.offset == fetch_offset {
             // Older brokers truncate the first batch at the limit, so raise the limit.

@@ -49,7 +49,7 @@ impl AbortedTransactions {
     pub fn is_aborted(&mut self, batch: &Batch, bytes_max: usize) -> Result<bool, BatchError> {
         let header = &batch.header;
         while let Some(transaction) = self.upcoming.front() {
-            if transaction.first_offset >= header.next_offset() {
+            if transaction.first_offset >= header.next_offset().0 {
                 break;
             }
             self.aborted_producers.insert(transaction.producer_id);
@@ -130,7 +130,7 @@ mod tests {
             (marker(20, 9, commit), false),
             (data(21, 8), false),
         ] {
-            let offset = batch.header.base_offset;
+            let offset = batch.header.base_offset.0;
             assert_eq!(aborted.is_aborted(&batch, 100).unwrap(), hidden, "{offset}");
         }
         assert!(

@@ -2,7 +2,7 @@
 //! [`millrace_records`]. A [`Batch`] exists only once its checksum is verified.
 use bytes::Bytes;
 use millrace_records::{
-    self as records, APPEND_TIME, CONTROL, CRC_START, LOG_OVERHEAD, TRANSACTIONAL, at, crc32c,
+    self as records, BatchHeader, CRC_START, LOG_OVERHEAD, TRANSACTIONAL, at, crc32c,
 };
 use millrace_types::limits::BATCH_HEADER_BYTES;
 use millrace_types::{LeaderEpoch, Offset, ProducerEpoch};
@@ -39,50 +39,6 @@ pub enum BatchError {
     Compress(#[from] CompressError),
     #[error(transparent)]
     Wire(#[from] WireError),
-}
-
-/// The header of a batch.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct BatchHeader {
-    pub base_offset: i64,
-    /// -1 until a leader appends the batch.
-    pub leader_epoch: i32,
-    pub attributes: i16,
-    pub last_offset_delta: i32,
-    pub base_timestamp_ms: i64,
-    pub max_timestamp_ms: i64,
-    /// -1 if the producer is not idempotent; so are epoch and sequence.
-    pub producer_id: i64,
-    pub producer_epoch: i16,
-    pub base_sequence: i32,
-    pub record_count: i32,
-}
-
-impl BatchHeader {
-    /// Whether all records have the time of the append as their timestamp.
-    pub fn is_append_time(&self) -> bool {
-        self.attributes & APPEND_TIME != 0
-    }
-
-    pub fn is_transactional(&self) -> bool {
-        self.attributes & TRANSACTIONAL != 0
-    }
-
-    /// Whether the batch holds a transaction marker instead of data.
-    pub fn is_control(&self) -> bool {
-        self.attributes & CONTROL != 0
-    }
-
-    pub fn compression(&self) -> Result<Compression, CompressError> {
-        Compression::from_attributes(self.attributes)
-    }
-
-    /// The offset after the last record, even if compaction removed that.
-    pub fn next_offset(&self) -> i64 {
-        self.base_offset
-            .wrapping_add(self.last_offset_delta.into())
-            .wrapping_add(1)
-    }
 }
 
 /// What a control record marks.
@@ -145,32 +101,24 @@ impl Batch {
             return Err(BatchError::Length { length });
         }
         // With a complete header and a valid length, only the magic byte can be wrong.
-        let parsed = records::BatchHeader::parse(&bytes).map_err(|_| BatchError::Magic {
+        let header = BatchHeader::parse(&bytes).map_err(|_| BatchError::Magic {
             magic: bytes[at::MAGIC] as i8,
         })?;
-        let (stored, computed) = (parsed.crc, crc32c(&bytes[CRC_START..]));
+        let (stored, computed) = (header.crc, crc32c(&bytes[CRC_START..]));
         if stored != computed {
             return Err(BatchError::Checksum { stored, computed });
         }
-        let header = BatchHeader {
-            base_offset: parsed.base_offset.0,
-            leader_epoch: parsed.leader_epoch.0,
-            attributes: parsed.attributes,
-            last_offset_delta: parsed.last_offset_delta,
-            base_timestamp_ms: parsed.base_timestamp,
-            max_timestamp_ms: parsed.max_timestamp,
-            producer_id: parsed.producer_id,
-            producer_epoch: parsed.producer_epoch.0,
-            base_sequence: parsed.base_sequence,
-            record_count: parsed.record_count,
-        };
         let body = bytes.slice(HEADER_BYTES..);
         Ok(Self { header, body })
     }
 
+    pub fn compression(&self) -> Result<Compression, CompressError> {
+        Compression::from_attributes(self.header.attributes)
+    }
+
     /// The records, one at a time. Decompresses them first, into at most `decompressed_bytes_max`.
     pub fn records(&self, decompressed_bytes_max: usize) -> Result<RecordIter, BatchError> {
-        let body = match self.header.compression()? {
+        let body = match self.compression()? {
             Compression::None => self.body.clone(),
             compression => Bytes::from(compression.decompress(&self.body, decompressed_bytes_max)?),
         };
@@ -179,7 +127,7 @@ impl Batch {
             Ok(left) if left.saturating_mul(RECORD_BYTES_MIN) <= body.len() => Ok(RecordIter {
                 reader: Reader::new(body),
                 left,
-                header: self.header.clone(),
+                header: self.header,
             }),
             Ok(_) | Err(_) => Err(BatchError::RecordCount {
                 count,
@@ -207,8 +155,8 @@ impl Iterator for RecordIter {
         self.left -= 1;
         let record = Record::decode(
             &mut self.reader,
-            self.header.base_offset,
-            self.header.base_timestamp_ms,
+            self.header.base_offset.0,
+            self.header.base_timestamp,
         )
         .and_then(|record| {
             if self.left == 0 {
@@ -218,8 +166,8 @@ impl Iterator for RecordIter {
         });
         match record {
             Ok(mut record) => {
-                if self.header.is_append_time() {
-                    record.timestamp_ms = self.header.max_timestamp_ms;
+                if self.header.is_log_append_time() {
+                    record.timestamp_ms = self.header.max_timestamp;
                 }
                 Some(Ok(record))
             }
@@ -328,7 +276,7 @@ impl BatchBuilder {
             return Err(WireError::TooLong { length: size, max }.into());
         }
         let transactional = if self.transactional { TRANSACTIONAL } else { 0 };
-        let header = records::BatchHeader {
+        let header = BatchHeader {
             base_offset: Offset::ZERO,
             size,
             leader_epoch: LeaderEpoch::NONE,

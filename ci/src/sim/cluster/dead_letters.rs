@@ -35,7 +35,7 @@ pub async fn origins(queue: &mut Client) -> BTreeSet<(i64, i64)> {
             return found;
         }
         while let Some(batch) = Batch::take(&mut bytes).expect("a valid batch") {
-            next = batch.header.next_offset();
+            next = batch.header.next_offset().0;
             for record in batch.records(1 << 20).expect("valid records") {
                 let record = record.expect("a valid record");
                 let number = |index: usize| {

@@ -324,7 +324,7 @@ async fn committed(client: &mut Client, index: i32) -> Result<Vec<u32>, Violatio
         let aborted = answer.aborted_transactions.clone().unwrap_or_default();
         let mut records = Bytes::from(answer.records.chunks().concat());
         while let Ok(Some(batch)) = Batch::take(&mut records) {
-            if batch.header.base_offset >= next
+            if batch.header.base_offset.0 >= next
                 && !batch.header.is_control()
                 && !is_aborted(&batch, &aborted)
             {
@@ -334,14 +334,14 @@ async fn committed(client: &mut Client, index: i32) -> Result<Vec<u32>, Violatio
                     found.push(u32::from_be_bytes(number.expect("four bytes")));
                 }
             }
-            next = next.max(batch.header.next_offset());
+            next = next.max(batch.header.next_offset().0);
         }
     }
 }
 
 /// Each transaction has another producer epoch or a marker between, and one batch in each partition.
 fn is_aborted(batch: &Batch, aborted: &[AbortedTransaction]) -> bool {
-    let (producer, offset) = (batch.header.producer_id, batch.header.base_offset);
+    let (producer, offset) = (batch.header.producer_id, batch.header.base_offset.0);
     let is_this =
         |one: &AbortedTransaction| (one.producer_id, one.first_offset) == (producer, offset);
     aborted.iter().any(is_this)

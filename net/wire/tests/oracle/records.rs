@@ -55,12 +55,12 @@ fn what_went_in_comes_out_of_every_compression() {
             let mut records: Vec<_> = (0..1 + rng.below(20)).map(|_| record(&mut rng)).collect();
             let bytes = build(&records, compression);
             let batch = Batch::decode(bytes).expect("valid");
-            assert_eq!(batch.header.compression().expect("known"), compression);
+            assert_eq!(batch.compression().expect("known"), compression);
             assert_eq!(batch.header.record_count as usize, records.len());
-            assert_eq!(batch.header.next_offset(), records.len() as i64);
-            assert_eq!(batch.header.base_timestamp_ms, records[0].timestamp_ms);
+            assert_eq!(batch.header.next_offset().0, records.len() as i64);
+            assert_eq!(batch.header.base_timestamp, records[0].timestamp_ms);
             let latest = records.iter().map(|record| record.timestamp_ms).max();
-            assert_eq!(Some(batch.header.max_timestamp_ms), latest);
+            assert_eq!(Some(batch.header.max_timestamp), latest);
             for (offset, record) in records.iter_mut().enumerate() {
                 record.offset = offset as i64;
             }
@@ -130,8 +130,8 @@ fn we_read_the_batches_of_the_oracle() {
     let header = &batch.header;
     assert_eq!(
         (
-            header.base_offset,
-            header.leader_epoch,
+            header.base_offset.0,
+            header.leader_epoch.0,
             header.last_offset_delta
         ),
         (100, 3, 4)
@@ -139,12 +139,12 @@ fn we_read_the_batches_of_the_oracle() {
     assert_eq!(
         (
             header.producer_id,
-            header.producer_epoch,
+            header.producer_epoch.0,
             header.base_sequence
         ),
         (77, 2, 40)
     );
-    assert!(header.is_transactional() && !header.is_control() && !header.is_append_time());
+    assert!(header.is_transactional() && !header.is_control() && !header.is_log_append_time());
     let ours = read(&batch);
     assert_eq!(ours.len(), theirs.len());
     for (ours, theirs) in ours.iter().zip(&theirs) {
@@ -334,7 +334,7 @@ fn append_time_overrides_the_records() {
         bytes[35..43].copy_from_slice(&1234i64.to_be_bytes());
     });
     let batch = Batch::decode(stamped).expect("valid");
-    assert!(batch.header.is_append_time());
+    assert!(batch.header.is_log_append_time());
     assert_eq!(
         read(&batch)
             .iter()

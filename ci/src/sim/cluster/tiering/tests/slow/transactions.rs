@@ -138,14 +138,14 @@ async fn read_committed(site: &mut Site, mut next: i64) -> Vec<i64> {
         let mut records = Bytes::from(response.records.chunks().concat());
         while let Some(Batch { header, .. }) = Batch::take(&mut records).unwrap() {
             let position = aborted.iter().position(|txn| {
-                txn.producer_id == header.producer_id && txn.first_offset <= header.base_offset
+                txn.producer_id == header.producer_id && txn.first_offset <= header.base_offset.0
             });
             match (header.is_control(), position) {
                 (true, Some(position)) => drop(aborted.remove(position)),
-                (false, None) => visible.push(header.base_offset),
+                (false, None) => visible.push(header.base_offset.0),
                 (true, None) | (false, Some(_)) => {}
             }
-            next = header.next_offset();
+            next = header.next_offset().0;
         }
         next >= end
     })
