@@ -157,10 +157,10 @@ fn accept_data_loss(
     listed: &mut BTreeSet<String>,
 ) -> Result<(), Failure> {
     let losses = operations::list_data_loss(cluster, what, node).map_err(operate::rejected)?;
-    if losses.as_ref().is_some_and(Vec::is_empty) {
+    if losses.is_empty() {
         return Ok(());
     }
-    for loss in losses.into_iter().flatten() {
+    for loss in losses {
         if listed.insert(loss.partition.clone()) {
             output.report(
                 json!({"node": node, "result": "data_loss", "partition": loss.partition, "nodes": loss.nodes, "from_offset": loss.from_offset}),

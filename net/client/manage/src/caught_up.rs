@@ -5,7 +5,6 @@
 use crate::operations;
 use crate::requests::{CaughtUpRequest, POSITIONS_MAX};
 use millrace_client::{ClientError, Cluster};
-use millrace_wire::ErrorCode;
 use std::collections::BTreeSet;
 
 /// A larger lag is reported as it is.
@@ -14,7 +13,7 @@ pub const TAIL_OFFSETS_MAX: i64 = 100;
 /// A partition and a committed offset.
 pub type Position = ((String, i32), i64);
 
-/// Takes positions with their lag in offsets. The result is empty with an earlier release or another broker.
+/// Takes positions with their lag in offsets. The result is empty with another broker.
 pub fn find(
     cluster: &mut Cluster,
     lags: impl Iterator<Item = (Position, i64)>,
@@ -25,22 +24,11 @@ pub fn find(
     );
     let mut found = BTreeSet::new();
     for chunk in close.chunks(POSITIONS_MAX) {
-        let json = serde_json::to_string(&CaughtUpRequest {
+        let request = CaughtUpRequest {
             caught_up: chunk.to_vec(),
-        })
-        .expect("plain data serialises");
-        match operations::exchange(cluster, "transaction markers", json, |bytes| {
-            serde_json::from_slice::<Vec<Position>>(bytes)
-        }) {
+        };
+        match operations::exchange::<Vec<Position>>(cluster, "transaction markers", request) {
             Err(ClientError::UnsupportedApi { .. }) => break,
-            Err(error)
-                if matches!(
-                    error.code(),
-                    Some(ErrorCode::InvalidRequest | ErrorCode::ClusterAuthorizationFailed)
-                ) =>
-            {
-                break;
-            }
             result => found.extend(result?),
         }
     }

@@ -1,11 +1,10 @@
 //! Mirrors: their creation, status, promotion and deletion. Each inner error is the broker's reason for rejecting the request.
 
-use crate::operations;
+use crate::operations::exchange;
 use crate::requests::MirrorRequest;
 use millrace_client::{ClientError, Cluster};
 use millrace_engine::mirror::status::{CreationReport, MirroringStatus, PromotionReport};
 use millrace_meta::mirrors::MirrorSpec;
-use serde::de::DeserializeOwned;
 
 type Outcome<T> = Result<Result<T, String>, ClientError>;
 
@@ -16,7 +15,7 @@ pub fn create(
     replaces: bool,
     keeps_local_acls: bool,
 ) -> Outcome<CreationReport> {
-    call(
+    exchange(
         cluster,
         "cannot create the mirror",
         MirrorRequest::Create {
@@ -29,7 +28,7 @@ pub fn create(
 
 /// Without the topics and groups that the user may not describe.
 pub fn status(cluster: &mut Cluster) -> Result<MirroringStatus, ClientError> {
-    call(cluster, "the status of mirrors", MirrorRequest::Status)
+    exchange(cluster, "the status of mirrors", MirrorRequest::Status)
 }
 
 /// Makes one attempt. The `accepted_groups` may skip or repeat records.
@@ -39,7 +38,7 @@ pub fn promote(
     topics: Option<String>,
     accepted_groups: Vec<String>,
 ) -> Outcome<PromotionReport> {
-    call(
+    exchange(
         cluster,
         "cannot promote",
         MirrorRequest::Promote {
@@ -55,7 +54,7 @@ pub fn failover(
     name: String,
     topics: Option<String>,
 ) -> Outcome<PromotionReport> {
-    call(
+    exchange(
         cluster,
         "cannot fail over",
         MirrorRequest::Failover { name, topics },
@@ -63,18 +62,9 @@ pub fn failover(
 }
 
 pub fn delete(cluster: &mut Cluster, name: String) -> Outcome<()> {
-    call(
+    exchange(
         cluster,
         "cannot delete the mirror",
         MirrorRequest::Delete { name },
     )
-}
-
-fn call<T: DeserializeOwned>(
-    cluster: &mut Cluster,
-    what: &str,
-    request: MirrorRequest,
-) -> Result<T, ClientError> {
-    let json = serde_json::to_string(&request).expect("plain data serialises");
-    operations::exchange(cluster, what, json, |bytes| serde_json::from_slice(bytes))
 }

@@ -12,6 +12,8 @@ use millrace_wire::elect_leaders::{ElectLeadersRequest, TopicPartitions};
 use millrace_wire::list_partition_reassignments::ListPartitionReassignmentsRequest;
 use millrace_wire::manage_cluster::ManageClusterRequest;
 use millrace_wire::{ErrorCode, Str};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A topic name and a partition index.
@@ -26,29 +28,24 @@ pub fn manage(
     what: &str,
     request: &ClusterRequest,
 ) -> Result<ClusterResponse, ClientError> {
-    let json = serde_json::to_string(request).expect("plain data serialises");
-    exchange(cluster, what, json, |bytes| serde_json::from_slice(bytes))
+    exchange(cluster, what, request)
 }
 
-/// What [`ClusterRequest::AcceptDataLoss`] would discard now. `None` if the broker's release cannot tell.
+/// What [`ClusterRequest::AcceptDataLoss`] would discard now.
 pub fn list_data_loss(
     cluster: &mut Cluster,
     what: &str,
     node: i32,
-) -> Result<Option<Vec<DataLoss>>, ClientError> {
-    let json = serde_json::to_string(&DataLossRequest { node }).expect("plain data serialises");
-    match exchange(cluster, what, json, |bytes| serde_json::from_slice(bytes)) {
-        Err(error) if error.code() == Some(ErrorCode::InvalidRequest) => Ok(None),
-        listed => listed.map(Some),
-    }
+) -> Result<Vec<DataLoss>, ClientError> {
+    exchange(cluster, what, DataLossRequest { node })
 }
 
-pub(super) fn exchange<T>(
+pub(super) fn exchange<T: DeserializeOwned>(
     cluster: &mut Cluster,
     what: &str,
-    json: String,
-    decode: impl Fn(&[u8]) -> serde_json::Result<T>,
+    request: impl Serialize,
 ) -> Result<T, ClientError> {
+    let json = serde_json::to_string(&request).expect("plain data serialises");
     let request = ManageClusterRequest {
         request: json.into(),
     };
@@ -71,7 +68,7 @@ pub(super) fn exchange<T>(
                 response.error_code,
                 response.error_message.as_deref(),
             )?;
-            decode(&response.response)
+            serde_json::from_slice(&response.response)
                 .map_err(|error| ClientError::Batch(format!("{what}: invalid response: {error}")))
         })
     })

@@ -1,29 +1,21 @@
 //! Tiered storage: its status, its verification, and the restore of a cluster from its bucket.
 
-use crate::operations;
+use crate::operations::exchange;
 use crate::requests::TierRequest;
 use millrace_client::{ClientError, Cluster};
 use millrace_tier::status::{RestoreOptions, RestoreReport, TierStatus, VerifyReport};
 use millrace_wire::ErrorCode;
-use serde::de::DeserializeOwned;
 
 /// The status of the entire cluster, without the topics that the user may not describe.
 pub fn status(cluster: &mut Cluster) -> Result<TierStatus, ClientError> {
-    call(cluster, "the status of tiered storage", TierRequest::Status)
+    exchange(cluster, "the status of tiered storage", TierRequest::Status)
 }
 
-/// The problems in the status. Empty with an earlier release, another broker, or without Describe on the cluster.
+/// The problems in the status. Empty with another broker, or without Describe on the cluster.
 pub fn problems(cluster: &mut Cluster) -> Result<Vec<String>, ClientError> {
     match status(cluster) {
         Err(ClientError::UnsupportedApi { .. }) => Ok(Vec::new()),
-        Err(error)
-            if matches!(
-                error.code(),
-                Some(ErrorCode::InvalidRequest | ErrorCode::ClusterAuthorizationFailed)
-            ) =>
-        {
-            Ok(Vec::new())
-        }
+        Err(error) if error.code() == Some(ErrorCode::ClusterAuthorizationFailed) => Ok(Vec::new()),
         result => Ok(result?.problems),
     }
 }
@@ -33,7 +25,7 @@ pub fn restore(
     cluster: &mut Cluster,
     options: RestoreOptions,
 ) -> Result<Result<RestoreReport, String>, ClientError> {
-    call(cluster, "cannot restore", TierRequest::Restore(options))
+    exchange(cluster, "cannot restore", TierRequest::Restore(options))
 }
 
 /// Like [`restore`], for nodes with `--tier-read-only`.
@@ -41,7 +33,7 @@ pub fn restore_read_only(
     cluster: &mut Cluster,
     options: RestoreOptions,
 ) -> Result<Result<RestoreReport, String>, ClientError> {
-    call(
+    exchange(
         cluster,
         "cannot restore",
         TierRequest::RestoreReadOnly(options),
@@ -54,7 +46,7 @@ pub fn verify(
     topic: Option<String>,
     reads_records: bool,
 ) -> Result<Result<VerifyReport, String>, ClientError> {
-    call(
+    exchange(
         cluster,
         "cannot verify",
         TierRequest::Verify {
@@ -62,13 +54,4 @@ pub fn verify(
             reads_records,
         },
     )
-}
-
-fn call<T: DeserializeOwned>(
-    cluster: &mut Cluster,
-    what: &str,
-    request: TierRequest,
-) -> Result<T, ClientError> {
-    let json = serde_json::to_string(&request).expect("plain data serialises");
-    operations::exchange(cluster, what, json, |bytes| serde_json::from_slice(bytes))
 }
