@@ -7,8 +7,10 @@ use crate::sim::security::SecurityContext;
 use crate::sim::write_through::{
     WriteThroughCounts, WriteThroughMode, erase_delay_ms, erase_delay_setting,
 };
+#[cfg(test)]
+use millrace_engine::api::PeerOptions;
 use millrace_engine::api::{
-    Broker, ClusterConfig, EngineConfig, EngineHandle, Mailboxes, PeerOptions, SmallParts,
+    Broker, ClusterConfig, EngineConfig, EngineHandle, Mailboxes, SmallParts,
 };
 use millrace_engine::mirror::source::MirrorSource;
 use millrace_meta::{
@@ -69,6 +71,7 @@ pub fn machine(node: i32) -> NodeId {
 }
 
 /// The options of a new node that knows only the seeds. Gives its machine an address, which the node then advertises.
+#[cfg(test)]
 pub(super) fn joining_options(sim: &Sim, node: i32) -> PeerOptions {
     let ip = address(node, PEER_PORT).ip();
     sim.net().set_addresses(machine(node), &[ip]);
