@@ -1,6 +1,6 @@
 //! Checks the table of rules against the source tree and the table of injected bugs.
 
-use super::{Check, Rule, operations_table, table};
+use super::{Check, Rule, mirroring_table, operations_table, table};
 use crate::sim::injected_bugs::table::{Detector, Row, Table};
 use crate::sim::source_tree::Tree;
 use millrace_base::injected_bug::InjectedBug;
@@ -51,7 +51,13 @@ fn problems_of(rule: &Rule, tree: &Tree, bugs: &[Row]) -> Vec<String> {
 }
 
 fn rules() -> impl Iterator<Item = &'static Rule> {
-    table::RULES.iter().chain(operations_table::RULES)
+    [
+        table::RULES,
+        operations_table::RULES,
+        mirroring_table::RULES,
+    ]
+    .into_iter()
+    .flatten()
 }
 
 /// The live bugs that need a cluster, and whose detectors check none of these rules.

@@ -20,6 +20,7 @@ mod isr;
 mod leadership;
 mod lost_directories;
 mod metadata;
+mod mirroring_table;
 mod old_copies;
 mod old_epochs;
 mod operations_table;
