@@ -129,8 +129,14 @@ impl Flags {
             )
         };
         Ok(Registry {
-            client: HttpClient::new(roots, identity)
-                .map_err(|error| Failure::new(error.to_string()))?,
+            client: HttpClient::new(roots, identity).map_err(|error| {
+                match (&error, &self.tls_identity) {
+                    (HttpError::Identity(_), Some(path)) => {
+                        Failure::new(format!("{}: {error}", path.display()))
+                    }
+                    _ => Failure::new(error.to_string()),
+                }
+            })?,
             url,
             authorization,
             deadline: OnceCell::new(),
