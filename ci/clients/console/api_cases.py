@@ -275,7 +275,7 @@ def mistakes_are_explained(site):
         ("POST", "/topics/orders/records", {"key": "a"}, 400, "tombstone"),
         ("POST", "/topics/orders/records", {"value": "x" * 2_000_000}, 413, "MESSAGE_TOO_LARGE"),
         ("POST", "/topics/__consumer_offsets/records", {"value": "x"}, 400, "internal"),
-        ("PATCH", "/topics/orders/configs", {"retention.ms": "7 days"}, 400, "retention.ms"),
+        ("PATCH", "/topics/orders/configs", {"retention.ms": "a week"}, 400, "retention.ms"),
         ("PATCH", "/topics/orders/configs", {"retention.msec": None}, 400, "not a topic config"),
         ("POST", "/topics", {"topic": "unlimited", "configs": {"retention.bytes": -7}}, 400, "-1 for no limit"),
         ("DELETE", "/topics/orders?dry_run=true", None, 400, "no dry run"),
