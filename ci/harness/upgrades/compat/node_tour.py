@@ -181,6 +181,7 @@ DELETE = """
     admin PUT /api/v1/topics/posted/partitions '{"partitions": 2}'
     millrace schema delete posted 2 --user admin --password-file password --json
     admin DELETE /api/v1/schemas/posted
+    admin DELETE /api/v1/acls $acl
     admin DELETE /api/v1/users/bob
     millrace cluster config unset message.max.bytes --json
     millrace topic delete-records copied --all --json
@@ -193,7 +194,6 @@ DELETE = """
     registry DELETE /subjects/orders-value/versions/1
     registry DELETE /subjects/orders-value?permanent=true
     registry DELETE /contexts/other
-    admin DELETE /api/v1/acls $acl
     millrace acl remove ann --topic orders --json
     millrace user delete ann --json
     admin DELETE /api/v1/session
