@@ -18,9 +18,13 @@ def restart(node, options):
 
 
 @pytest.mark.slow
-def test_shorter_retention_waits_for_the_last_node(start_nodes, millrace, wait_until):
-    def records(topic):
-        return millrace(nodes[0], "consume", topic, "--exit-at-end").split()
+def test_shorter_retention_waits_for_the_last_node(binary, start_nodes, millrace, wait_until):
+    def is_empty(topic):
+        # The command fails if retention deletes a record during the read.
+        command = [binary, "consume", topic, "--exit-at-end", "--bootstrap", nodes[0].bootstrap]
+        done = subprocess.run(command, capture_output=True, text=True, check=False)
+        assert done.returncode == 0 or "deleted while the topic was read" in done.stderr, done.stderr
+        return done.returncode == 0 and not done.stdout
 
     def shorten(node):
         restart(node, [*node.options, "--set=log.retention.ms=1"])
@@ -39,15 +43,15 @@ def test_shorter_retention_waits_for_the_last_node(start_nodes, millrace, wait_u
     shorten(nodes[2])
     # Two expiries in turn span a complete check on every node.
     millrace(nodes[0], "topic", "alter", "own", "--config", "retention.ms=1")
-    wait_until(lambda: not records("own"))
+    wait_until(lambda: is_empty("own"))
     for partition in "012":
         millrace(nodes[0], "produce", "own", "--partition", partition, "--accept-data-loss", stdin="record\n")
-    wait_until(lambda: not records("own"))
-    assert len(records("inherits")) == 3
+    wait_until(lambda: is_empty("own"))
+    assert len(millrace(nodes[0], "consume", "inherits", "--exit-at-end").split()) == 3
 
     shorten(nodes[1])
     shorten(nodes[0])
-    wait_until(lambda: not records("inherits"))
+    wait_until(lambda: is_empty("inherits"))
 
 
 def test_flag_for_a_lost_disk_counts_once(start_broker, millrace, wait_until, tmp_path):
