@@ -10,7 +10,6 @@ use millrace_storage::log::corruption::RepairStatus;
 use millrace_storage::log::erasure::trim_restored;
 use millrace_storage::log::index::segment_stem;
 use millrace_storage::log::reindex::index_file_names;
-use millrace_storage::log::segments::SegmentSource;
 use millrace_storage::log::{PartitionLog, repair_markers};
 use millrace_types::Offset;
 use millrace_types::limits::BLOCK_BYTES;

@@ -10,7 +10,6 @@ use hashbrown::HashSet;
 use millrace_rt::{self as rt, ResourceShortage};
 use millrace_storage::log::PartitionLog;
 use millrace_storage::log::segment::SegmentFiles;
-use millrace_storage::log::segments::SegmentSource;
 use millrace_types::limits::{BLOCK_BYTES, SCRUB_CORRUPT_BLOCKS_MAX, SCRUB_READ_BYTES};
 use millrace_types::{Offset, PartitionId};
 use std::cell::{Cell, RefCell};

@@ -4,14 +4,13 @@
 
 use super::PartitionLog;
 use super::read::LogReader;
-use super::segments::SegmentSource;
 use crate::requests::{AbortedTransaction, Diverging, FetchItem, Fetched, RecordChunk};
 use millrace_base::error::PartitionError;
 use millrace_base::injected_bug::InjectedBug;
 use millrace_records::BatchHeader;
 use millrace_types::{LeaderEpoch, Offset, ProducerEpoch};
 
-impl<S: SegmentSource> LogReader<'_, S> {
+impl LogReader<'_> {
     /// The offsets for a fetch response, and the offset up to which the consumer may read.
     pub fn bounds(self, read_committed: bool) -> (Fetched, Offset) {
         let state = self.state.borrow();

@@ -3,7 +3,6 @@
 use super::corruption::is_corrupt_or_unreadable;
 use super::index::SegmentIndex;
 use super::segment::SegmentFiles;
-use super::segments::SegmentSource;
 use super::writeback::{is_skipped, update_checksums};
 use super::{PartitionLog, Segment};
 use millrace_base::unreadable::unreadable_block;

@@ -1,6 +1,6 @@
 //! Reads the batch headers of a segment.
 
-use super::segments::SegmentRead;
+use super::segment::SegmentFiles;
 use millrace_base::unreadable::unreadable_block;
 use millrace_records::BatchHeader;
 use millrace_rt::{self as rt, ReadBuf};
@@ -10,15 +10,15 @@ use std::io;
 const BLOCK: u64 = BLOCK_BYTES as u64;
 
 /// Walks the batch headers of a segment, starting at the position of a batch.
-pub struct HeaderScan<'a, F> {
-    files: &'a F,
+pub struct HeaderScan<'a> {
+    files: &'a SegmentFiles,
     position: u64,
     end: u64,
     window: Option<(u64, ReadBuf)>,
 }
 
-impl<'a, F: SegmentRead> HeaderScan<'a, F> {
-    pub fn new(files: &'a F, position: u64, end: u64) -> HeaderScan<'a, F> {
+impl<'a> HeaderScan<'a> {
+    pub fn new(files: &'a SegmentFiles, position: u64, end: u64) -> HeaderScan<'a> {
         HeaderScan {
             files,
             position,

@@ -4,7 +4,6 @@
 //! resume after corruption. That CRC omits the base offset and the leader epoch, so the caller needs other evidence for those.
 
 use super::index::segment_stem;
-use super::segments::SegmentSource;
 use super::{PartitionLog, tail_chunk};
 use bytes::Bytes;
 use millrace_base::unreadable::LossyFile;

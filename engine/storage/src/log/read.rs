@@ -1,12 +1,11 @@
-//! Reads the batches for a fetch, from the journal's memory or from a [`SegmentSource`].
+//! Reads the batches for a fetch, from the journal's memory or from the segments.
 //!
 //! Only complete batches below the given end offset are returned.
 
 use super::cached_reads::CachedReader;
 use super::index::OffsetEntry;
 use super::read_cursors::Cursor;
-use super::segment::SegmentFiles;
-use super::segments::{LocalSegments, SegmentSource};
+use super::segments::LocalSegments;
 use super::tier::TierLink;
 use super::{LogState, PartitionLog, TailEntry, tail_chunk};
 use crate::journal::Journal;
@@ -59,17 +58,17 @@ enum ReadPlan {
 
 /// Reads the batches of a log: recent ones from the journal's memory, and the others from `source`.
 #[derive(Clone, Copy)]
-pub struct LogReader<'a, S> {
+pub struct LogReader<'a> {
     pub(super) state: &'a RefCell<LogState>,
     pub(super) journal: &'a Journal,
     pub(super) tier: &'a TierLink,
-    pub(super) source: S,
+    pub(super) source: LocalSegments<'a>,
     is_throttled: bool,
 }
 
 impl PartitionLog {
     #[inline]
-    pub fn reader(&self) -> LogReader<'_, LocalSegments<'_>> {
+    pub fn reader(&self) -> LogReader<'_> {
         LogReader {
             state: &self.state,
             journal: &self.journal,
@@ -90,7 +89,7 @@ impl PartitionLog {
     }
 }
 
-impl<S: SegmentSource<Files = SegmentFiles>> LogReader<'_, S> {
+impl LogReader<'_> {
     /// Reads from disk in turn with the shard's other throttled readers of that disk.
     pub fn throttled(self, is_throttled: bool) -> Self {
         LogReader {
@@ -221,7 +220,7 @@ impl<S: SegmentSource<Files = SegmentFiles>> LogReader<'_, S> {
                 continue; // the files were replaced after the read was planned
             }
             let read = read.map_err(|error| {
-                self.source.on_read_error(base, &error);
+                self.source.log.corruption().on_read_error(base, &error);
                 PartitionError::Storage(error.to_string())
             })?;
             if let Some(batches) = read {

@@ -5,7 +5,6 @@
 use super::PartitionLog;
 use super::index::{SegmentIndex, segment_stem};
 use super::segment::SegmentFiles;
-use super::segments::SegmentSource;
 use millrace_types::Offset;
 use std::io;
 use std::rc::Rc;

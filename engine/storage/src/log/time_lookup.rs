@@ -4,8 +4,6 @@ use super::age::{largest_timestamp, omits_max_timestamp};
 use super::header_scan::HeaderScan;
 use super::index::TimeEntry;
 use super::read::{LogReader, ReadRequest};
-use super::segment::SegmentFiles;
-use super::segments::SegmentSource;
 use crate::requests::RecordChunk;
 use millrace_base::error::PartitionError;
 use millrace_base::injected_bug::InjectedBug;
@@ -15,13 +13,13 @@ use std::io;
 
 /// Searches the records of a log below `end` by timestamp.
 #[derive(Clone, Copy)]
-pub struct TimeSearch<'a, S> {
-    reader: LogReader<'a, S>,
+pub struct TimeSearch<'a> {
+    reader: LogReader<'a>,
     end: Offset,
 }
 
-impl<'a, S: SegmentSource<Files = SegmentFiles>> TimeSearch<'a, S> {
-    pub fn new(reader: LogReader<'a, S>, end: Offset) -> TimeSearch<'a, S> {
+impl<'a> TimeSearch<'a> {
+    pub fn new(reader: LogReader<'a>, end: Offset) -> TimeSearch<'a> {
         TimeSearch { reader, end }
     }
 
@@ -87,7 +85,7 @@ impl<'a, S: SegmentSource<Files = SegmentFiles>> TimeSearch<'a, S> {
             return Ok(None);
         };
         let files = self.reader.source.open(base).await?;
-        let mut scan = HeaderScan::new(&*files, 0, disk_bytes);
+        let mut scan = HeaderScan::new(&files, 0, disk_bytes);
         let mut newest = (i64::MIN, base);
         while let Some((_, header)) = scan.next().await? {
             let in_range = header.last_offset() >= start && header.base_offset < self.end;
@@ -122,7 +120,7 @@ impl<'a, S: SegmentSource<Files = SegmentFiles>> TimeSearch<'a, S> {
         start: Offset,
     ) -> io::Result<Option<RecordTime>> {
         let files = self.reader.source.open(base).await?;
-        let mut scan = HeaderScan::new(&*files, 0, disk_bytes);
+        let mut scan = HeaderScan::new(&files, 0, disk_bytes);
         let mut best: Option<RecordTime> = None;
         while let Some((_, header)) = scan.next().await? {
             let best_ms = best.map_or(i64::MIN, |best| best.timestamp_ms);
@@ -147,7 +145,7 @@ impl<'a, S: SegmentSource<Files = SegmentFiles>> TimeSearch<'a, S> {
             may_hold.map(|(base, has_max, _)| (base, has_max)).collect()
         };
         for (base, has_max) in candidates {
-            if !has_max && self.reader.source.first_timestamp(base).await? <= 0 {
+            if !has_max && self.reader.source.load_first_timestamp(base).await? <= 0 {
                 continue; // there are no timestamps
             }
             let mut searched_bytes = None;
@@ -216,7 +214,7 @@ impl<'a, S: SegmentSource<Files = SegmentFiles>> TimeSearch<'a, S> {
             .filter(|hint| hint.is_unverified)
             .map(|hint| hint.entry);
         let log_start = self.reader.state.borrow().log_start;
-        let mut scan = HeaderScan::new(&*files, position, disk_bytes);
+        let mut scan = HeaderScan::new(&files, position, disk_bytes);
         let mut off_by_one = InjectedBug::TimeLookupOffByOne.is_active();
         let query = TimestampQuery::AtOrAfter(timestamp_ms);
         // The last batch whose first record is too old, but whose last one may not be: the header omits the largest
@@ -236,7 +234,7 @@ impl<'a, S: SegmentSource<Files = SegmentFiles>> TimeSearch<'a, S> {
             hint = None;
             if is_index_corrupt {
                 tracing::error!(segment = %files.log_path().display(), "corrupt index; scanning the entire segment for the timestamp");
-                scan = HeaderScan::new(&*files, 0, disk_bytes);
+                scan = HeaderScan::new(&files, 0, disk_bytes);
                 continue;
             }
             let Some((_, header)) = next? else { break };

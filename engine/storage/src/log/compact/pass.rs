@@ -13,7 +13,6 @@ use super::{CleanableRange, SourceSegment};
 use crate::log::aborted::AbortedWindow;
 use crate::log::index::segment_stem;
 use crate::log::producers::LastRecord;
-use crate::log::segments::SegmentSource;
 use crate::log::{LogState, PartitionLog};
 use hashbrown::HashMap;
 use millrace_base::injected_bug::InjectedBug;

@@ -2,16 +2,13 @@
 //!
 //! A handle never mixes files from before and after a segment swap.
 
-use super::{Segment, SegmentInfo, SegmentRead, SegmentSource, TimeHint};
+use super::{Segment, SegmentInfo};
 use crate::log::PartitionLog;
-use crate::log::index::{OffsetEntry, segment_stem};
+use crate::log::index::{OffsetEntry, TimeEntry, segment_stem};
 use crate::log::segment::{SegmentFiles, UnsavedChecksums};
-use millrace_rt::ReadBuf;
 use millrace_types::Offset;
 use std::cell::{Cell, RefCell};
-use std::future::Future;
 use std::io;
-use std::path::PathBuf;
 use std::rc::Rc;
 
 #[derive(Default)]
@@ -27,6 +24,14 @@ pub(in crate::log) struct LocalSegmentsState {
 pub struct LocalSegments<'a> {
     pub(in crate::log) log: &'a PartitionLog,
     state: &'a LocalSegmentsState,
+}
+
+/// An entry of a time index, after which a search may begin.
+#[derive(Clone, Copy)]
+pub struct TimeHint {
+    pub entry: TimeEntry,
+    /// The entry was read from an index without checksums, so the batch that it names has to be verified.
+    pub is_unverified: bool,
 }
 
 impl PartitionLog {
@@ -234,27 +239,26 @@ impl LocalSegments<'_> {
         }
         Ok(files)
     }
-}
 
-impl SegmentSource for LocalSegments<'_> {
-    type Files = SegmentFiles;
-
+    /// Changes when segments are replaced. A read that spans a change has to start over.
     #[inline]
-    fn version(self) -> u64 {
+    pub fn version(self) -> u64 {
         self.log.swaps.version()
     }
 
+    /// The first offset that the segments hold, regardless of the log start offset.
     #[inline]
-    fn start(self) -> Offset {
+    pub fn start(self) -> Offset {
         self.log.state.borrow().local_log_start()
     }
 
-    fn list(self) -> Vec<SegmentInfo> {
+    /// All segments, in order.
+    pub fn list(self) -> Vec<SegmentInfo> {
         let state = self.log.state.borrow();
         state.segments.iter().map(Segment::info).collect()
     }
 
-    fn get(self, base: Offset) -> Option<SegmentInfo> {
+    pub fn get(self, base: Offset) -> Option<SegmentInfo> {
         self.log
             .state
             .borrow()
@@ -263,22 +267,25 @@ impl SegmentSource for LocalSegments<'_> {
             .map(Segment::info)
     }
 
-    fn containing(self, offset: Offset) -> Option<SegmentInfo> {
+    /// The last segment whose base offset is at most `offset`.
+    pub fn containing(self, offset: Offset) -> Option<SegmentInfo> {
         let segments = &self.log.state.borrow().segments;
         Some(segments[segments.slot_containing(offset)?].info())
     }
 
-    fn get_with_limit(self, base: Offset) -> Option<(SegmentInfo, Offset)> {
+    /// The segment at `base`, and the offset from which batches belong to later ones: [`Offset::MAX`] for the last segment.
+    pub fn get_with_limit(self, base: Offset) -> Option<(SegmentInfo, Offset)> {
         let segments = &self.log.state.borrow().segments;
         let slot = segments.slot_of(base)?;
         Some((segments[slot].info(), segments.limit(slot)))
     }
 
-    async fn open(self, base: Offset) -> io::Result<Rc<SegmentFiles>> {
+    pub async fn open(self, base: Offset) -> io::Result<Rc<SegmentFiles>> {
         self.open_current(base, false).await
     }
 
-    async fn entry_before(
+    /// Where to start scanning a segment for `offset`: an earlier batch; `None` for the start.
+    pub async fn entry_before(
         self,
         files: &SegmentFiles,
         base: Offset,
@@ -298,7 +305,8 @@ impl SegmentSource for LocalSegments<'_> {
         Ok(files.index(from, interval).await?.entry_for(relative))
     }
 
-    async fn time_hint(
+    /// Where to start scanning the first `disk_bytes` of a segment for `timestamp_ms`; `None` for the start.
+    pub async fn time_hint(
         self,
         files: &SegmentFiles,
         base: Offset,
@@ -330,24 +338,6 @@ impl SegmentSource for LocalSegments<'_> {
             entry,
             is_unverified: in_memory.is_none_or(|(_, is_loaded)| is_loaded),
         }))
-    }
-
-    async fn first_timestamp(self, base: Offset) -> io::Result<i64> {
-        self.load_first_timestamp(base).await
-    }
-
-    fn on_read_error(self, base: Offset, error: &io::Error) {
-        self.log.corruption().on_read_error(base, error);
-    }
-}
-
-impl SegmentRead for SegmentFiles {
-    fn read(&self, position: u64, len: usize) -> impl Future<Output = io::Result<ReadBuf>> {
-        SegmentFiles::read(self, position, len)
-    }
-
-    fn log_path(&self) -> PathBuf {
-        SegmentFiles::log_path(self)
     }
 }
 

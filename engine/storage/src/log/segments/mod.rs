@@ -1,15 +1,14 @@
-//! The segments of a log: their list, their files on this disk, and the [`SegmentSource`] through which reads find them.
+//! The segments of a log: their list, and their files on this disk.
 
 mod list;
 mod local;
 mod segment;
-mod source;
 mod swaps;
 #[cfg(test)]
 mod tests;
 
-pub use local::LocalSegments;
-pub use source::{SegmentInfo, SegmentRead, SegmentSource, TimeHint};
+pub use local::{LocalSegments, TimeHint};
+pub use segment::SegmentInfo;
 pub use swaps::SwapState;
 
 pub(super) use list::{SegmentSlot, Segments};

@@ -1,6 +1,5 @@
 //! The in-memory state of one segment.
 
-use super::SegmentInfo;
 use crate::log::index::SegmentIndex;
 use crate::log::segment::{SegmentFiles, UnsavedChecksums};
 use crate::log::state::SegmentState;
@@ -57,6 +56,23 @@ pub(in crate::log) struct Segment {
     /// When the log file entered the pool, while it may have deleted records beyond `bytes`. Zero if the file's origin is unknown.
     pub pooled_at: Option<Mono>,
     pub files: Option<Rc<SegmentFiles>>,
+}
+
+/// A snapshot of a segment. Sizes are in bytes.
+#[derive(Clone, Copy, Debug)]
+pub struct SegmentInfo {
+    pub base: Offset,
+    pub next_offset: Offset,
+    /// Includes journal-only bytes.
+    pub bytes: u64,
+    /// The bytes that can be read from the file.
+    pub disk_bytes: u64,
+    pub max_timestamp_ms: i64,
+    /// The largest timestamp within `disk_bytes`, and the base offset of its batch.
+    pub disk_max_timestamp: (i64, Offset),
+    pub is_finalized: bool,
+    /// The number of block checksums that are durable in their file.
+    pub saved_checksums: usize,
 }
 
 impl Segment {
