@@ -3,6 +3,7 @@
 //! Malformed input is an error, never a panic. Lengths and counts are checked against the input before anything is allocated.
 
 use bytes::{BufMut, Bytes, BytesMut};
+use millrace_records::key_values::KeyValue;
 
 /// The longest string that a record can hold. A longer one is truncated when written, so client input must be rejected earlier.
 pub const STRING_BYTES_MAX: usize = i16::MAX as usize;
@@ -342,4 +343,56 @@ pub fn put_tagged_fields(fields: &[(u32, &[u8])], out: &mut BytesMut) {
 /// The longest prefix of a string that a record can hold.
 fn truncate_to_fit(text: &str) -> &str {
     &text[..text.floor_char_boundary(STRING_BYTES_MAX)]
+}
+
+/// Decodes a value of version 0, or a tombstone. `read` reads the fields and the tagged fields.
+pub fn read_tagged_value<T>(
+    value: Option<&[u8]>,
+    read: impl FnOnce(&mut RecordReader) -> Result<T, RecordError>,
+) -> Result<Option<T>, RecordError> {
+    let Some(value) = value else { return Ok(None) };
+    let (_, mut r) = RecordReader::versioned(value, 0)?;
+    let value = read(&mut r)?;
+    r.end().map(|()| Some(value))
+}
+
+/// Decodes a value of version 0 whose tagged fields are all ignored, or a tombstone.
+pub fn read_value<T>(
+    value: Option<&[u8]>,
+    read: impl FnOnce(&mut RecordReader) -> Result<T, RecordError>,
+) -> Result<Option<T>, RecordError> {
+    read_tagged_value(value, |r| {
+        let value = read(r)?;
+        r.skip_tagged_fields().map(|()| value)
+    })
+}
+
+/// Starts a value of version 0.
+pub fn begin_value() -> BytesMut {
+    let mut out = BytesMut::new();
+    out.put_i16(0);
+    out
+}
+
+/// Ends a value that has no tagged fields.
+pub fn end_value(mut out: BytesMut) -> Bytes {
+    put_no_tagged_fields(&mut out);
+    out.freeze()
+}
+
+/// Builds a record whose key is its type, the group ID and, for some types, a member ID or a regular expression.
+pub fn group_record(
+    kind: i16,
+    group: &str,
+    name: Option<&String>,
+    value: Option<Bytes>,
+) -> KeyValue {
+    let mut key = BytesMut::new();
+    key.put_i16(kind);
+    put_string(group, &mut key);
+    if let Some(name) = name {
+        put_string(name, &mut key);
+    }
+    let key = key.freeze();
+    KeyValue { key, value }
 }

@@ -169,11 +169,8 @@ pub fn downgrade(
             session_ms,
             rebalance_ms: member.rebalance_ms(),
             protocols: value.protocols.clone(),
-            assignment: Bytes::new(),
-            is_new: false,
             deadline_ms: ctx.now_ms + session_ms,
-            pending_join: None,
-            pending_sync: None,
+            ..ClassicMember::default()
         };
         classic.add_member(id.clone(), as_classic, CONSUMER_PROTOCOL_TYPE);
     }

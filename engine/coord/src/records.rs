@@ -7,7 +7,7 @@
 
 pub use super::codec::RecordError;
 
-use super::codec::{RecordReader, put_compact_string, put_string, put_tagged_fields};
+use super::codec::{RecordReader, group_record, put_compact_string, put_string, put_tagged_fields};
 use bytes::{BufMut, Bytes, BytesMut};
 use millrace_records::key_values::KeyValue;
 use millrace_types::{LeaderEpoch, Offset, TopicId};
@@ -81,12 +81,9 @@ pub fn offset_record(
     }
 }
 
-/// The key of a classic group.
-pub fn group_key(group: &str) -> Bytes {
-    let mut key = BytesMut::new();
-    key.put_i16(GROUP);
-    put_string(group, &mut key);
-    key.freeze()
+/// The record of a classic group. `None` makes it a tombstone.
+pub fn classic_group_record(group: &str, value: Option<Bytes>) -> KeyValue {
+    group_record(GROUP, group, None, value)
 }
 
 /// What was committed for a partition (Kafka's `OffsetCommitValue`).
@@ -214,7 +211,7 @@ mod tests {
             group: "g1".to_string(),
         };
         assert_eq!(offset_record("g1", "t", 5, None).key, hex(OFFSET_KEY));
-        assert_eq!(group_key("g1"), hex(GROUP_KEY));
+        assert_eq!(classic_group_record("g1", None).key, hex(GROUP_KEY));
         for (key, bytes) in [(&offset, hex(OFFSET_KEY)), (&group, hex(GROUP_KEY))] {
             assert_eq!(RecordKey::decode(&bytes), Ok(Some(key.clone())));
         }
@@ -284,7 +281,8 @@ mod tests {
 
     #[test]
     fn text_that_is_too_long_is_cut_between_characters() {
-        let written = |text: String| match RecordKey::decode(&group_key(&text)) {
+        let written = |text: String| match RecordKey::decode(&classic_group_record(&text, None).key)
+        {
             Ok(Some(RecordKey::Group { group })) => group.len(),
             other => panic!("{other:?}"),
         };

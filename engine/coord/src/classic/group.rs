@@ -5,7 +5,7 @@
 use super::consumer_protocol::subscribed_topics;
 use super::records::{GroupValue, MemberValue};
 use super::types::{DescribedGroup, DescribedMember, GroupState};
-use crate::records::group_key;
+use crate::records::classic_group_record;
 use crate::step::{GroupCtx, ReplyToken};
 use crate::types::GroupError;
 use bytes::Bytes;
@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The protocol type of consumers. Only their subscriptions can be read.
 pub const CONSUMER_PROTOCOL_TYPE: &str = "consumer";
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct ClassicMember {
     pub instance: Option<String>,
     pub client_id: String,
@@ -72,7 +72,7 @@ pub struct InitialDelay {
     pub has_new_member: bool,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct ClassicGroup {
     pub(super) id: String,
     pub state: GroupState,
@@ -101,20 +101,8 @@ impl ClassicGroup {
     pub fn new(id: &str, wall_ms: i64) -> ClassicGroup {
         ClassicGroup {
             id: id.to_string(),
-            state: GroupState::Empty,
-            generation: 0,
-            protocol_type: None,
-            protocol: None,
-            leader: None,
-            members: BTreeMap::new(),
-            instances: BTreeMap::new(),
-            pending_members: BTreeMap::new(),
-            unsynced: BTreeSet::new(),
-            join_deadline_ms: None,
-            initial_delay: None,
-            sync_deadline_ms: None,
             state_ms: wall_ms,
-            stored: None,
+            ..ClassicGroup::default()
         }
     }
 
@@ -281,10 +269,7 @@ impl ClassicGroup {
     // Records --------------------------------------------------------------------------------------------------------
 
     pub fn record(&self, value: &GroupValue) -> KeyValue {
-        KeyValue {
-            key: group_key(&self.id),
-            value: Some(value.encode()),
-        }
+        classic_group_record(&self.id, Some(value.encode()))
     }
 
     /// The group's last record; None if the log has none.
@@ -294,10 +279,8 @@ impl ClassicGroup {
 
     /// The tombstone of the group's record; None if the log has no record.
     pub fn tombstone(&self) -> Option<KeyValue> {
-        self.is_stored().then(|| KeyValue {
-            key: group_key(&self.id),
-            value: None,
-        })
+        self.is_stored()
+            .then(|| classic_group_record(&self.id, None))
     }
 
     /// The state to store, with these assignments.
@@ -356,11 +339,8 @@ impl ClassicGroup {
                     session_ms,
                     rebalance_ms: stored.rebalance_timeout_ms.max(0) as u64,
                     protocols: vec![(protocol, stored.subscription)],
-                    assignment: Bytes::new(),
-                    is_new: false,
                     deadline_ms: now_ms + session_ms,
-                    pending_join: None,
-                    pending_sync: None,
+                    ..ClassicMember::default()
                 });
             member.assignment = stored.assignment;
             if let Some(instance) = &member.instance {

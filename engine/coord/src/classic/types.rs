@@ -34,7 +34,7 @@ pub struct JoinedMember {
 }
 
 /// Response to JoinGroup, also for errors: MEMBER_ID_REQUIRED comes with the new id.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct JoinGroupResult {
     pub error: Option<GroupError>,
     /// -1 with an error.
@@ -54,12 +54,8 @@ impl JoinGroupResult {
         JoinGroupResult {
             error: Some(why),
             generation: -1,
-            protocol_type: None,
-            protocol: None,
-            leader: String::new(),
-            skip_assignment: false,
             member: member.to_string(),
-            members: Vec::new(),
+            ..JoinGroupResult::default()
         }
     }
 }
@@ -93,8 +89,9 @@ pub struct LeavingMember {
 }
 
 /// State of a group by Kafka's names.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum GroupState {
+    #[default]
     Empty,
     PreparingRebalance,
     CompletingRebalance,

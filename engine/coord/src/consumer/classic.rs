@@ -50,7 +50,7 @@ impl ConsumerGroup {
     }
 
     /// A member, which has the instance id if one is given.
-    fn member(&self, id: &str, instance: Option<&str>) -> Result<&ConsumerMember, GroupError> {
+    pub fn member(&self, id: &str, instance: Option<&str>) -> Result<&ConsumerMember, GroupError> {
         check_instance(&self.instances, id, instance)?;
         self.members.get(id).ok_or(GroupError::UnknownMemberId)
     }
@@ -75,10 +75,7 @@ impl ConsumerGroup {
         let target_is_free = || {
             let target = member.target.iter();
             let target = target.flat_map(|(t, p)| p.iter().map(move |i| (t, i)));
-            let mut missing = target.filter(|(topic, index)| {
-                let assigned = current.assigned.get(topic);
-                !assigned.is_some_and(|p| p.contains_key(index))
-            });
+            let mut missing = target.filter(|(topic, index)| !current.is_assigned(topic, **index));
             let is_free = |(t, i): (&TopicId, &i32)| !self.is_held_by_others(current, *t, *i);
             missing.all(is_free)
         };

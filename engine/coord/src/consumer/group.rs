@@ -43,7 +43,7 @@ impl ConsumerMember {
     }
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct ConsumerGroup {
     id: String,
     pub epoch: i32,
@@ -69,17 +69,7 @@ impl ConsumerGroup {
     pub fn new(id: &str) -> ConsumerGroup {
         ConsumerGroup {
             id: id.to_string(),
-            epoch: 0,
-            metadata_hash: 0,
-            target_epoch: 0,
-            members: BTreeMap::new(),
-            regexes: BTreeMap::new(),
-            has_partitions_record: false,
-            instances: BTreeMap::new(),
-            owner_counts: BTreeMap::new(),
-            bytes: 0,
-            seen_topics_version: 0,
-            regexes_at_ms: 0,
+            ..ConsumerGroup::default()
         }
     }
 
@@ -130,13 +120,18 @@ impl ConsumerGroup {
             ConsumerGroupRecord::TargetEpoch(value) => {
                 self.target_epoch = value.map_or(0, |(epoch, _)| epoch)
             }
+            // A tombstone does not create a member.
+            ConsumerGroupRecord::Target(id, None) | ConsumerGroupRecord::Current(id, None)
+                if !self.members.contains_key(id) => {}
             ConsumerGroupRecord::Target(id, value) => {
-                let target = value.clone().unwrap_or_default();
-                self.update_member_if_known(id, value.is_some(), |member| member.target = target);
+                self.update_member(id, |member| {
+                    member.target = value.clone().unwrap_or_default()
+                });
             }
             ConsumerGroupRecord::Current(id, value) => {
-                let current = value.clone().unwrap_or_default();
-                self.update_member_if_known(id, value.is_some(), |member| member.current = current);
+                self.update_member(id, |member| {
+                    member.current = value.clone().unwrap_or_default()
+                });
             }
             ConsumerGroupRecord::Regex(text, value) => match value {
                 Some(value) => {
@@ -146,18 +141,6 @@ impl ConsumerGroup {
                     self.regexes.remove(text);
                 }
             },
-        }
-    }
-
-    /// Changes a member. One that does not exist is created only if `creates`, which is false for tombstones.
-    fn update_member_if_known(
-        &mut self,
-        id: &str,
-        creates: bool,
-        f: impl FnOnce(&mut ConsumerMember),
-    ) {
-        if creates || self.members.contains_key(id) {
-            self.update_member(id, f);
         }
     }
 
@@ -326,21 +309,6 @@ impl ConsumerGroup {
         config: &ConsumerConfig,
     ) -> DescribedConsumerGroup {
         // Partitions that a member still has to revoke are shown as its own.
-        let held = |current: &CurrentAssignment| {
-            let mut all = Assignment::new();
-            current.for_each_held(|&topic, partition| {
-                all.entry(topic).or_default().insert(partition);
-            });
-            let all = all.into_iter();
-            with_topic_names(topics, all.map(|(id, p)| (id, p.into_iter().collect())))
-        };
-        let target = |target: &Assignment| {
-            let all = target.iter();
-            with_topic_names(
-                topics,
-                all.map(|(id, p)| (*id, p.iter().copied().collect())),
-            )
-        };
         let member = |(id, m): (&String, &ConsumerMember)| DescribedConsumer {
             member: id.clone(),
             instance: m.value.instance.clone(),
@@ -350,8 +318,8 @@ impl ConsumerGroup {
             client_host: m.value.client_host.clone(),
             topics: m.value.topics.iter().cloned().collect(),
             regex: m.value.regex.clone(),
-            assignment: held(&m.current),
-            target: target(&m.target),
+            assignment: with_topic_names(topics, &m.current.held()),
+            target: with_topic_names(topics, &m.target),
             is_classic: m.is_classic(),
         };
         DescribedConsumerGroup {
@@ -372,10 +340,8 @@ impl ConsumerGroup {
 }
 
 /// Deleted topics have no name and are left out.
-fn with_topic_names(
-    topics: &dyn GroupMetadataView,
-    all: impl Iterator<Item = (TopicId, Vec<i32>)>,
-) -> NamedAssignment {
-    all.filter_map(|(id, partitions)| Some((id, topics.name_of(id)?, partitions)))
+fn with_topic_names(topics: &dyn GroupMetadataView, all: &Assignment) -> NamedAssignment {
+    all.iter()
+        .filter_map(|(id, p)| Some((*id, topics.name_of(*id)?, p.iter().copied().collect())))
         .collect()
 }

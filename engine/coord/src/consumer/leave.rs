@@ -5,7 +5,7 @@
 use super::group::{ConsumerGroup, ConsumerMember};
 use super::plan::GroupChangePlan;
 use super::records::ConsumerGroupRecord;
-use super::types::{ConsumerConfig, ConsumerHeartbeat, LEAVING_STATIC_EPOCH};
+use super::types::{ConsumerConfig, LEAVING_STATIC_EPOCH};
 use crate::reconcile::{CurrentAssignment, PartitionEpochs, rebalance_timeout_ms};
 use crate::step::GroupCtx;
 use crate::types::GroupError;
@@ -25,27 +25,6 @@ impl ConsumerMember {
 }
 
 impl ConsumerGroup {
-    /// The id of the member that leaves with this heartbeat.
-    ///
-    /// # Errors
-    /// There is no such member, or another one has its instance id.
-    pub fn leaving_member_id(&self, request: &ConsumerHeartbeat) -> Result<String, GroupError> {
-        match &request.instance {
-            None => {
-                if self.members.contains_key(&request.member) {
-                    Ok(request.member.clone())
-                } else {
-                    Err(GroupError::UnknownMemberId)
-                }
-            }
-            Some(instance) => match self.instances.get(instance) {
-                None => Err(GroupError::UnknownMemberId),
-                Some(other) if *other != request.member => Err(GroupError::FencedInstanceId),
-                Some(own) => Ok(own.clone()),
-            },
-        }
-    }
-
     /// A static member leaves, and keeps its partitions until its session ends.
     pub fn leave_temporarily(&mut self, id: &str, ctx: &mut GroupCtx) -> Result<(), GroupError> {
         let current = CurrentAssignment {

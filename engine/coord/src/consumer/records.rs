@@ -6,13 +6,12 @@
 
 use super::types::Assignment;
 use crate::codec::{
-    RecordError, RecordReader, put_compact_i32s, put_compact_length, put_compact_string,
-    put_compact_strings, put_no_tagged_fields, put_nullable_compact_string, put_string,
-    put_tagged_field,
+    RecordError, RecordReader, begin_value, end_value, group_record, put_compact_i32s,
+    put_compact_length, put_compact_string, put_compact_strings, put_compact_structs,
+    put_no_tagged_fields, put_nullable_compact_string, put_tagged_field, read_tagged_value,
+    read_value,
 };
-use crate::reconcile::records::{
-    begin_value, put_epoch, put_partitions, read_epoch, read_partitions,
-};
+use crate::reconcile::records::{put_epoch, put_partitions, read_epoch, read_partitions};
 use crate::reconcile::{CurrentAssignment, MemberState, PartitionEpochs};
 use bytes::{BufMut, Bytes, BytesMut};
 use millrace_records::key_values::KeyValue;
@@ -99,44 +98,19 @@ impl ConsumerGroupRecord {
         }
         let group = k.string()?;
         let record = match kind {
-            GROUP => ConsumerGroupRecord::Group(value.map(read_epoch).transpose()?),
-            PARTITIONS => ConsumerGroupRecord::Partitions(value.map(|_| ())),
-            MEMBER => ConsumerGroupRecord::Member(
-                k.string()?,
-                value.map(MemberValue::decode).transpose()?,
-            ),
-            TARGET_EPOCH => ConsumerGroupRecord::TargetEpoch(value.map(read_epoch).transpose()?),
-            TARGET => {
-                ConsumerGroupRecord::Target(k.string()?, value.map(target_value).transpose()?)
-            }
-            CURRENT => ConsumerGroupRecord::Current(
-                k.string()?,
-                value.map(CurrentAssignment::decode).transpose()?,
-            ),
-            _ => ConsumerGroupRecord::Regex(
-                k.string()?,
-                value.map(ResolvedRegex::decode).transpose()?,
-            ),
+            GROUP => Self::Group(read_tagged_value(value, read_epoch)?),
+            PARTITIONS => Self::Partitions(value.map(|_| ())),
+            MEMBER => Self::Member(k.string()?, read_tagged_value(value, MemberValue::read)?),
+            TARGET_EPOCH => Self::TargetEpoch(read_tagged_value(value, read_epoch)?),
+            TARGET => Self::Target(k.string()?, read_value(value, read_target)?),
+            CURRENT => Self::Current(k.string()?, read_value(value, CurrentAssignment::read)?),
+            _ => Self::Regex(k.string()?, read_value(value, ResolvedRegex::read)?),
         };
         k.end()?;
         Ok(Some((group, record)))
     }
 
-    pub const fn is_tombstone(&self) -> bool {
-        match self {
-            ConsumerGroupRecord::Group(value) | ConsumerGroupRecord::TargetEpoch(value) => {
-                value.is_none()
-            }
-            ConsumerGroupRecord::Partitions(value) => value.is_none(),
-            ConsumerGroupRecord::Member(_, value) => value.is_none(),
-            ConsumerGroupRecord::Target(_, value) => value.is_none(),
-            ConsumerGroupRecord::Current(_, value) => value.is_none(),
-            ConsumerGroupRecord::Regex(_, value) => value.is_none(),
-        }
-    }
-
     pub fn encode(&self, group: &str) -> KeyValue {
-        let mut key = BytesMut::new();
         let (kind, of, value) = match self {
             ConsumerGroupRecord::Group(value) => (GROUP, None, value.map(put_epoch)),
             // Only written as a tombstone: the hash of the group replaces it.
@@ -157,23 +131,14 @@ impl ConsumerGroupRecord {
                 (REGEX, Some(text), value.as_ref().map(ResolvedRegex::encode))
             }
         };
-        key.put_i16(kind);
-        put_string(group, &mut key);
-        if let Some(of) = of {
-            put_string(of, &mut key);
-        }
-        KeyValue {
-            key: key.freeze(),
-            value,
-        }
+        group_record(kind, group, of, value)
     }
 }
 
 // Members ------------------------------------------------------------------------------------------------------------
 
 impl MemberValue {
-    fn decode(value: &[u8]) -> Result<MemberValue, RecordError> {
-        let (_, mut r) = RecordReader::versioned(value, 0)?;
+    fn read(r: &mut RecordReader) -> Result<MemberValue, RecordError> {
         let mut value = MemberValue {
             instance: r.nullable_string()?,
             rack: r.nullable_string()?,
@@ -191,7 +156,6 @@ impl MemberValue {
             }
             Ok(())
         })?;
-        r.end()?;
         Ok(value)
     }
 
@@ -223,13 +187,7 @@ impl ClassicMemberValue {
         }
         let session_timeout_ms = r.i32()?;
         // A name, metadata, and no tagged field.
-        let count = r.count(3)?;
-        let protocols = (0..count).map(|_| {
-            let protocol = (r.string()?, r.bytes()?);
-            r.skip_tagged_fields()?;
-            Ok(protocol)
-        });
-        let protocols = protocols.collect::<Result<_, RecordError>>()?;
+        let protocols = r.structs(3, |r| Ok((r.string()?, r.bytes()?)))?;
         r.skip_tagged_fields()?;
         r.end()?;
         Ok(Some(ClassicMemberValue {
@@ -242,13 +200,11 @@ impl ClassicMemberValue {
         let mut out = BytesMut::new();
         out.put_i8(1);
         out.put_i32(self.session_timeout_ms);
-        put_compact_length(self.protocols.len(), &mut out);
-        for (name, metadata) in &self.protocols {
-            put_compact_string(name, &mut out);
-            put_compact_length(metadata.len(), &mut out);
+        put_compact_structs(&self.protocols, &mut out, |(name, metadata), out| {
+            put_compact_string(name, out);
+            put_compact_length(metadata.len(), out);
             out.put_slice(metadata);
-            put_no_tagged_fields(&mut out);
-        }
+        });
         put_no_tagged_fields(&mut out);
         out
     }
@@ -256,46 +212,31 @@ impl ClassicMemberValue {
 
 // Assignments --------------------------------------------------------------------------------------------------------
 
-fn target_value(value: &[u8]) -> Result<Assignment, RecordError> {
-    let (_, mut r) = RecordReader::versioned(value, 0)?;
-    let count = r.count(TOPIC_BYTES_MIN)?;
-    let topics = (0..count).map(|_| {
-        let topic = (TopicId(r.array()?), r.i32s()?.into_iter().collect());
-        r.skip_tagged_fields()?;
-        Ok(topic)
-    });
-    let topics = topics.collect::<Result<_, RecordError>>()?;
-    r.skip_tagged_fields()?;
-    r.end()?;
-    Ok(topics)
+fn read_target(r: &mut RecordReader) -> Result<Assignment, RecordError> {
+    r.structs(TOPIC_BYTES_MIN, |r| {
+        Ok((TopicId(r.array()?), BTreeSet::from_iter(r.i32s()?)))
+    })
 }
 
 fn put_target(target: &Assignment) -> Bytes {
     let mut out = begin_value();
-    put_compact_length(target.len(), &mut out);
-    for (id, partitions) in target {
+    put_compact_structs(target, &mut out, |(id, partitions), out| {
         out.put_slice(&id.0);
-        put_compact_i32s(partitions.iter(), &mut out);
-        put_no_tagged_fields(&mut out);
-    }
-    put_no_tagged_fields(&mut out);
-    out.freeze()
+        put_compact_i32s(partitions.iter(), out);
+    });
+    end_value(out)
 }
 
 impl CurrentAssignment {
-    fn decode(value: &[u8]) -> Result<CurrentAssignment, RecordError> {
-        let (_, mut r) = RecordReader::versioned(value, 0)?;
+    fn read(r: &mut RecordReader) -> Result<CurrentAssignment, RecordError> {
         let (epoch, previous_epoch) = (r.i32()?, r.i32()?);
-        let current = CurrentAssignment {
+        Ok(CurrentAssignment {
             epoch,
             previous_epoch,
             state: MemberState::of_code(r.i8()?, FIRST_STATE),
-            assigned: read_partition_epochs(&mut r, epoch)?,
-            revoking: read_partition_epochs(&mut r, epoch)?,
-        };
-        r.skip_tagged_fields()?;
-        r.end()?;
-        Ok(current)
+            assigned: read_partition_epochs(r, epoch)?,
+            revoking: read_partition_epochs(r, epoch)?,
+        })
     }
 
     fn encode(&self) -> Bytes {
@@ -305,8 +246,7 @@ impl CurrentAssignment {
         out.put_i8(self.state.code(FIRST_STATE));
         put_partition_epochs(&self.assigned, &mut out);
         put_partition_epochs(&self.revoking, &mut out);
-        put_no_tagged_fields(&mut out);
-        out.freeze()
+        end_value(out)
     }
 }
 
@@ -332,16 +272,12 @@ fn put_partition_epochs(held: &PartitionEpochs, out: &mut BytesMut) {
 // Regular expressions ------------------------------------------------------------------------------------------------
 
 impl ResolvedRegex {
-    fn decode(value: &[u8]) -> Result<ResolvedRegex, RecordError> {
-        let (_, mut r) = RecordReader::versioned(value, 0)?;
-        let resolved = ResolvedRegex {
+    fn read(r: &mut RecordReader) -> Result<ResolvedRegex, RecordError> {
+        Ok(ResolvedRegex {
             topics: r.strings()?,
             version: r.i64()?,
             at_ms: r.i64()?,
-        };
-        r.skip_tagged_fields()?;
-        r.end()?;
-        Ok(resolved)
+        })
     }
 
     fn encode(&self) -> Bytes {
@@ -349,8 +285,7 @@ impl ResolvedRegex {
         put_compact_strings(self.topics.iter(), &mut out);
         out.put_i64(self.version);
         out.put_i64(self.at_ms);
-        put_no_tagged_fields(&mut out);
-        out.freeze()
+        end_value(out)
     }
 }
 

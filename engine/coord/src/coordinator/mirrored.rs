@@ -31,7 +31,7 @@ impl GroupCoordinator {
                 .iter()
                 .all(|offset| group.offsets.has_room_for(offset))
         });
-        if !only_replaces && !self.admits(group.is_some()) {
+        if !only_replaces && !self.memory.admits(group.is_some()) {
             return Ok(ImportOutcome::OutOfMemory);
         }
         let refresh_ms = self.config.offsets_retention_ms / 2;

@@ -73,13 +73,14 @@ impl GroupCoordinator {
                 if let Some((group, record)) = ConsumerGroupRecord::decode(key, value)? {
                     let config = self.config.consumer;
                     let group = self.group_or_new(&group);
-                    group.replay_consumer(&record, now_ms, &config);
+                    group.replay_consumer(&record, value.is_none(), now_ms, &config);
                 } else if let Some((group, record)) = ShareGroupRecord::decode(key, value)? {
                     let config = self.config.share;
                     let group = self.group_or_new(&group);
-                    group.replay_share(&record, now_ms, &config);
+                    group.replay_share(&record, value.is_none(), now_ms, &config);
                 } else if let Some((group, record)) = StreamsGroupRecord::decode(key, value)? {
-                    self.group_or_new(&group).replay_streams(record);
+                    let group = self.group_or_new(&group);
+                    group.replay_streams(record, value.is_none());
                 }
             }
             Some(RecordKey::Offset {
@@ -138,7 +139,7 @@ impl GroupCoordinator {
         if !is_known && !request.member.is_empty() {
             return Err(GroupError::UnknownMemberId);
         }
-        self.admits(is_known).ok_or(GroupError::NotAvailable)
+        self.memory.admits(is_known).ok_or(GroupError::NotAvailable)
     }
 
     /// Replies to the token, immediately or in a later step.
@@ -235,7 +236,7 @@ impl GroupCoordinator {
         if !is_known && !joins {
             return Err(GroupError::GroupIdNotFound);
         }
-        if joins && !self.admits(is_known) {
+        if joins && !self.memory.admits(is_known) {
             return Err(GroupError::NotAvailable);
         }
         let group = self.group_or_new(id);
@@ -366,11 +367,6 @@ impl GroupCoordinator {
     }
 
     // ----------------------------------------------------------------------------------------------------------------
-
-    /// Whether a group may be created, or grow if it `exists`.
-    fn admits(&self, exists: bool) -> bool {
-        self.memory.admits(exists)
-    }
 
     fn group_or_new(&mut self, id: &str) -> &mut Group {
         let new = || Group::new(id.to_string());

@@ -46,7 +46,8 @@ impl GroupCoordinator {
             let mut offsets = request.offsets.iter();
             offsets.all(|offset| group.offsets.has_room_for(offset))
         };
-        (self.memory.is_full() && group.is_some_and(only_replaces)) || self.admits(group.is_some())
+        (self.memory.is_full() && group.is_some_and(only_replaces))
+            || self.memory.admits(group.is_some())
     }
 
     /// OffsetFetch.
@@ -114,7 +115,7 @@ impl GroupCoordinator {
                 GroupError::IllegalGeneration
             });
         }
-        if !self.admits(is_known) {
+        if !self.memory.admits(is_known) {
             return refuse(GroupError::NotAvailable);
         }
         let config = self.config;

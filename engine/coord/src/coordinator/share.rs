@@ -38,7 +38,7 @@ impl GroupCoordinator {
         ctx: &mut GroupCtx,
         f: impl FnOnce(&mut ShareGroup, &mut GroupCtx, &ShareGroupConfig) -> Result<R, ShareError>,
     ) -> Result<R, ShareError> {
-        if !self.groups.contains_key(id) && !self.admits(false) {
+        if !self.groups.contains_key(id) && !self.memory.admits(false) {
             return Err(ShareError::NotAvailable);
         }
         let config = self.share_config(id, ctx);
@@ -63,7 +63,7 @@ impl GroupCoordinator {
             Err(_) if joins => false,
             Err(why) => return Err(why),
         };
-        if joins && !is_member && !self.admits(self.groups.contains_key(id)) {
+        if joins && !is_member && !self.memory.admits(self.groups.contains_key(id)) {
             return Err(ShareError::NotAvailable);
         }
         self.with_share_group(id, ctx, |group, ctx, config| {
@@ -141,7 +141,7 @@ impl GroupCoordinator {
         ctx: &mut GroupCtx,
     ) -> Result<ImportOutcome, ShareError> {
         check_id(id)?;
-        if !self.groups.contains_key(id) && !self.admits(false) {
+        if !self.groups.contains_key(id) && !self.memory.admits(false) {
             return Ok(ImportOutcome::OutOfMemory);
         }
         let imported = self.with_share_group(id, ctx, |group, ctx, config| {

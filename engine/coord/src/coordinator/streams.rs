@@ -20,7 +20,9 @@ impl GroupCoordinator {
         let id = request.group.clone();
         let is_known = self.groups.contains_key(&id);
         match request.epoch {
-            JOINING_EPOCH if !self.admits(is_known) => return Err(GroupError::NotAvailable.into()),
+            JOINING_EPOCH if !self.memory.admits(is_known) => {
+                return Err(GroupError::NotAvailable.into());
+            }
             JOINING_EPOCH => {}
             _ if !is_known => return Err(GroupError::GroupIdNotFound.into()),
             _ => {}

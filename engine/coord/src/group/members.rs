@@ -172,7 +172,8 @@ impl Group {
         let GroupKind::Consumer(group) = &mut self.kind else {
             return Err(GroupError::GroupIdNotFound);
         };
-        let id = group.leaving_member_id(request)?;
+        let id = request.member.clone();
+        group.member(&id, request.instance.as_deref())?;
         if request.epoch == LEAVING_STATIC_EPOCH {
             group.leave_temporarily(&id, ctx)?
         } else {

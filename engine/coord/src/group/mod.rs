@@ -122,6 +122,7 @@ impl Group {
     pub fn replay_consumer(
         &mut self,
         record: &ConsumerGroupRecord,
+        is_tombstone: bool,
         now_ms: u64,
         config: &ConsumerConfig,
     ) {
@@ -130,7 +131,7 @@ impl Group {
                 self.kind = GroupKind::Empty;
             }
             GroupKind::Consumer(group) => group.replay(record, now_ms, config),
-            _ if record.is_tombstone() => {}
+            _ if is_tombstone => {}
             _ => {
                 let mut group = ConsumerGroup::new(&self.id);
                 group.replay(record, now_ms, config);
@@ -143,6 +144,7 @@ impl Group {
     pub fn replay_share(
         &mut self,
         record: &ShareGroupRecord,
+        is_tombstone: bool,
         now_ms: u64,
         config: &ShareGroupConfig,
     ) {
@@ -153,7 +155,7 @@ impl Group {
                     self.kind = GroupKind::Empty;
                 }
             }
-            _ if record.is_tombstone() => {}
+            _ if is_tombstone => {}
             _ => {
                 let mut group = ShareGroup::new(&self.id);
                 group.apply(record, now_ms, config);
@@ -162,13 +164,13 @@ impl Group {
         }
     }
 
-    pub fn replay_streams(&mut self, record: StreamsGroupRecord) {
+    pub fn replay_streams(&mut self, record: StreamsGroupRecord, is_tombstone: bool) {
         match &mut self.kind {
             GroupKind::Streams(_) if matches!(record, StreamsGroupRecord::Group(None)) => {
                 self.kind = GroupKind::Empty;
             }
             GroupKind::Streams(group) => group.apply(record),
-            _ if record.is_tombstone() => {}
+            _ if is_tombstone => {}
             _ => {
                 let mut group = StreamsGroup::new(&self.id);
                 group.apply(record);

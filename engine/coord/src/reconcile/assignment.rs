@@ -3,7 +3,7 @@
 use crate::consumer::JOINING_EPOCH;
 use crate::types::GroupError;
 use millrace_types::TopicId;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Partitions by key, each with the epoch in which it was assigned to the member.
 pub type PartitionEpochs<K = TopicId> = BTreeMap<K, BTreeMap<i32, i32>>;
@@ -65,7 +65,7 @@ impl<K> Default for CurrentAssignment<K> {
     }
 }
 
-impl<K: Ord> CurrentAssignment<K> {
+impl<K: Ord + Clone> CurrentAssignment<K> {
     pub fn is_stable_at(&self, epoch: i32) -> bool {
         self.state == MemberState::Stable && self.epoch == epoch
     }
@@ -91,6 +91,15 @@ impl<K: Ord> CurrentAssignment<K> {
             let others = partitions.keys().filter(|p| !self.is_assigned(key, **p));
             others.for_each(|partition| f(key, *partition));
         }
+    }
+
+    /// Returns the partitions that are assigned or being revoked.
+    pub fn held(&self) -> BTreeMap<K, BTreeSet<i32>> {
+        let mut all: BTreeMap<K, BTreeSet<i32>> = BTreeMap::new();
+        self.for_each_held(|key, partition| {
+            all.entry(key.clone()).or_default().insert(partition);
+        });
+        all
     }
 
     /// A heartbeat may also have the previous epoch if the member missed the last response, and 0 if it starts again without partitions.

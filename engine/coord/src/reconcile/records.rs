@@ -1,7 +1,8 @@
 //! The parts of Kafka's record formats that consumer groups and streams groups have in common.
 
 use crate::codec::{
-    RecordError, RecordReader, fixed, put_compact_i32s, put_no_tagged_fields, put_tagged_field,
+    RecordError, RecordReader, begin_value, fixed, put_compact_i32s, put_no_tagged_fields,
+    put_tagged_field,
 };
 use bytes::{BufMut, Bytes, BytesMut};
 use std::collections::BTreeMap;
@@ -9,16 +10,8 @@ use std::collections::BTreeMap;
 /// The only tagged field of each part.
 const TAG: u32 = 0;
 
-/// Begins a value of version 0.
-pub fn begin_value() -> BytesMut {
-    let mut out = BytesMut::new();
-    out.put_i16(0);
-    out
-}
-
 /// Reads a value that has an epoch, with the hash of the topics or the time of the target assignment.
-pub fn read_epoch(value: &[u8]) -> Result<(i32, i64), RecordError> {
-    let (_, mut r) = RecordReader::versioned(value, 0)?;
+pub fn read_epoch(r: &mut RecordReader) -> Result<(i32, i64), RecordError> {
     let epoch = r.i32()?;
     let mut more = 0;
     r.tagged_fields(|tag, field| {
@@ -27,7 +20,6 @@ pub fn read_epoch(value: &[u8]) -> Result<(i32, i64), RecordError> {
         }
         Ok(())
     })?;
-    r.end()?;
     Ok((epoch, more))
 }
 

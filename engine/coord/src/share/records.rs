@@ -4,9 +4,9 @@
 
 use super::types::Partitions;
 use crate::codec::{
-    RecordError, RecordReader, fixed, put_compact_i32s, put_compact_length, put_compact_string,
-    put_compact_strings, put_no_tagged_fields, put_nullable_compact_string, put_string,
-    put_tagged_fields,
+    RecordError, RecordReader, begin_value, end_value, fixed, group_record, put_compact_i32s,
+    put_compact_length, put_compact_string, put_compact_strings, put_compact_structs,
+    put_nullable_compact_string, put_string, put_tagged_fields, read_value,
 };
 use crate::records::TAG_MIRRORED;
 use bytes::{BufMut, Bytes, BytesMut};
@@ -78,17 +78,6 @@ pub struct StatePartitionsValue {
 }
 
 impl ShareGroupRecord {
-    pub const fn is_tombstone(&self) -> bool {
-        match self {
-            ShareGroupRecord::Member(_, value) => value.is_none(),
-            ShareGroupRecord::Group(value) => value.is_none(),
-            ShareGroupRecord::Target(value) => value.is_none(),
-            ShareGroupRecord::TargetMember(_, value) => value.is_none(),
-            ShareGroupRecord::Current(_, value) => value.is_none(),
-            ShareGroupRecord::States(value) => value.is_none(),
-        }
-    }
-
     /// Returns the group id and the record; None for records of other protocols.
     ///
     /// # Errors
@@ -109,83 +98,41 @@ impl ShareGroupRecord {
         }
         r.end()?;
         let record = match kind {
-            MEMBER => ShareGroupRecord::Member(member, decode_value(value, member_value)?),
-            GROUP => ShareGroupRecord::Group(decode_value(value, |r| Ok((r.i32()?, r.i64()?)))?),
-            TARGET => ShareGroupRecord::Target(decode_value(value, |r| r.i32())?),
-            TARGET_MEMBER => {
-                ShareGroupRecord::TargetMember(member, decode_value(value, partitions)?)
-            }
-            CURRENT => ShareGroupRecord::Current(member, decode_value(value, current_value)?),
-            _ => ShareGroupRecord::States(decode_value(value, states_value)?),
+            MEMBER => ShareGroupRecord::Member(member, read_value(value, member_value)?),
+            GROUP => ShareGroupRecord::Group(read_value(value, |r| Ok((r.i32()?, r.i64()?)))?),
+            TARGET => ShareGroupRecord::Target(read_value(value, |r| r.i32())?),
+            TARGET_MEMBER => ShareGroupRecord::TargetMember(member, read_value(value, partitions)?),
+            CURRENT => ShareGroupRecord::Current(member, read_value(value, current_value)?),
+            _ => ShareGroupRecord::States(read_value(value, states_value)?),
         };
         Ok(Some((group, record)))
     }
 
     pub fn encode(&self, group: &str) -> KeyValue {
-        let (kind, member) = match self {
-            ShareGroupRecord::Member(member, _) => (MEMBER, Some(member)),
-            ShareGroupRecord::Group(_) => (GROUP, None),
-            ShareGroupRecord::Target(_) => (TARGET, None),
-            ShareGroupRecord::TargetMember(member, _) => (TARGET_MEMBER, Some(member)),
-            ShareGroupRecord::Current(member, _) => (CURRENT, Some(member)),
-            ShareGroupRecord::States(_) => (STATES, None),
+        let (kind, member, value) = match self {
+            Self::Member(id, value) => (MEMBER, Some(id), encode_value(value, MemberValue::put)),
+            Self::Group(value) => (GROUP, None, encode_value(value, put_group)),
+            Self::Target(epoch) => (TARGET, None, encode_value(epoch, |e, out| out.put_i32(*e))),
+            Self::TargetMember(id, of) => {
+                (TARGET_MEMBER, Some(id), encode_value(of, put_partitions))
+            }
+            Self::Current(id, value) => (CURRENT, Some(id), encode_value(value, CurrentValue::put)),
+            Self::States(value) => (STATES, None, encode_value(value, StatePartitionsValue::put)),
         };
-        let mut key = BytesMut::new();
-        key.put_i16(kind);
-        put_string(group, &mut key);
-        if let Some(member) = member {
-            put_string(member, &mut key);
-        }
-        let value = match self {
-            ShareGroupRecord::Member(_, value) => {
-                value.as_ref().map(|v| encode_value(|out| v.put(out)))
-            }
-            ShareGroupRecord::Group(value) => value.map(|(epoch, hash)| {
-                encode_value(|out| {
-                    out.put_i32(epoch);
-                    out.put_i64(hash);
-                })
-            }),
-            ShareGroupRecord::Target(epoch) => {
-                epoch.map(|epoch| encode_value(|out| out.put_i32(epoch)))
-            }
-            ShareGroupRecord::TargetMember(_, of) => of
-                .as_ref()
-                .map(|of| encode_value(|out| put_partitions(of, out))),
-            ShareGroupRecord::Current(_, value) => {
-                value.as_ref().map(|v| encode_value(|out| v.put(out)))
-            }
-            ShareGroupRecord::States(value) => {
-                value.as_ref().map(|v| encode_value(|out| v.put(out)))
-            }
-        };
-        KeyValue {
-            key: key.freeze(),
-            value,
-        }
+        group_record(kind, group, member, value)
     }
 }
 
 /// A value with version and tagged fields; `put` writes what is between them.
-fn encode_value(put: impl FnOnce(&mut BytesMut)) -> Bytes {
-    let mut out = BytesMut::new();
-    out.put_i16(VERSION);
-    put(&mut out);
-    put_no_tagged_fields(&mut out);
-    out.freeze()
+fn encode_value<T>(value: &Option<T>, put: impl FnOnce(&T, &mut BytesMut)) -> Option<Bytes> {
+    let (value, mut out) = (value.as_ref()?, begin_value());
+    put(value, &mut out);
+    Some(end_value(out))
 }
 
-/// Reads a value, unless the record is a tombstone.
-fn decode_value<T>(
-    value: Option<&[u8]>,
-    read: impl FnOnce(&mut RecordReader) -> Result<T, RecordError>,
-) -> Result<Option<T>, RecordError> {
-    let Some(value) = value else { return Ok(None) };
-    let (_, mut r) = RecordReader::versioned(value, VERSION)?;
-    let value = read(&mut r)?;
-    r.skip_tagged_fields()?;
-    r.end()?;
-    Ok(Some(value))
+fn put_group((epoch, hash): &(i32, i64), out: &mut BytesMut) {
+    out.put_i32(*epoch);
+    out.put_i64(*hash);
 }
 
 fn topic_id(r: &mut RecordReader) -> Result<TopicId, RecordError> {
@@ -194,22 +141,14 @@ fn topic_id(r: &mut RecordReader) -> Result<TopicId, RecordError> {
 
 fn partitions(r: &mut RecordReader) -> Result<Partitions, RecordError> {
     // An id, no partitions, no tagged fields.
-    let count = r.count(18)?;
-    let mut all = Partitions::new();
-    for _ in 0..count {
-        all.insert(topic_id(r)?, r.i32s()?);
-        r.skip_tagged_fields()?;
-    }
-    Ok(all)
+    r.structs(18, |r| Ok((topic_id(r)?, r.i32s()?)))
 }
 
 fn put_partitions(of: &Partitions, out: &mut BytesMut) {
-    put_compact_length(of.len(), out);
-    for (topic, partitions) in of {
+    put_compact_structs(of, out, |(topic, partitions), out| {
         out.put_slice(&topic.0);
         put_compact_i32s(partitions.iter(), out);
-        put_no_tagged_fields(out);
-    }
+    });
 }
 
 fn member_value(r: &mut RecordReader) -> Result<MemberValue, RecordError> {
@@ -252,13 +191,7 @@ impl CurrentValue {
 
 fn states_value(r: &mut RecordReader) -> Result<StatePartitionsValue, RecordError> {
     let topics = |r: &mut RecordReader| -> Result<Vec<(TopicId, String, Vec<i32>)>, RecordError> {
-        let count = r.count(19)?;
-        let mut all = Vec::with_capacity(count);
-        for _ in 0..count {
-            all.push((topic_id(r)?, r.string()?, r.i32s()?));
-            r.skip_tagged_fields()?;
-        }
-        Ok(all)
+        r.structs(19, |r| Ok((topic_id(r)?, r.string()?, r.i32s()?)))
     };
     // States that another broker was initializing count as initialized. Deletions that it had begun are repeated on request.
     let mut initialized = topics(r)?;
@@ -275,13 +208,11 @@ impl StatePartitionsValue {
     fn put(&self, out: &mut BytesMut) {
         // Nothing is being initialized.
         put_compact_length(0, out);
-        put_compact_length(self.initialized.len(), out);
-        for (topic, name, partitions) in &self.initialized {
+        put_compact_structs(&self.initialized, out, |(topic, name, partitions), out| {
             out.put_slice(&topic.0);
             put_compact_string(name, out);
             put_compact_i32s(partitions.iter(), out);
-            put_no_tagged_fields(out);
-        }
+        });
         // Nothing is being deleted.
         put_compact_length(0, out);
     }
@@ -396,8 +327,7 @@ impl ShareStateRecord {
         put_string(&of.group, &mut key);
         key.put_slice(&of.partition.topic.0);
         key.put_i32(of.partition.index);
-        let mut out = BytesMut::new();
-        out.put_i16(VERSION);
+        let mut out = begin_value();
         let value = match self {
             ShareStateRecord::Snapshot(None) => None,
             ShareStateRecord::Snapshot(Some(v)) => {
@@ -477,14 +407,12 @@ fn batches(r: &mut RecordReader) -> Result<Vec<StateBatch>, RecordError> {
 }
 
 fn put_batches(batches: &[StateBatch], out: &mut BytesMut) {
-    put_compact_length(batches.len(), out);
-    for batch in batches {
+    put_compact_structs(batches, out, |batch, out| {
         out.put_i64(batch.first.0);
         out.put_i64(batch.last.0);
         out.put_i8(batch.state);
         out.put_i16(batch.count);
-        put_no_tagged_fields(out);
-    }
+    });
 }
 
 /// Returns the number of offsets that are done, and whether the state is mirrored.

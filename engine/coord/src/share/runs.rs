@@ -30,16 +30,13 @@ impl<T: Clone + PartialEq> OffsetRuns<T> {
 
     /// The runs within a range of offsets, cut at its ends.
     pub fn within(&self, first: Offset, last: Offset) -> Vec<(Offset, Offset, T)> {
+        if first > last {
+            return Vec::new();
+        }
         let before = self.runs.range(..first).next_back();
         let before = before.filter(|(_, (end, _))| *end >= first);
-        let inside = if first <= last {
-            Some(self.runs.range(first..=last))
-        } else {
-            None
-        };
-        let all = before.into_iter().chain(inside.into_iter().flatten());
-        all.filter(|_| first <= last)
-            .map(|(f, (l, v))| ((*f).max(first), (*l).min(last), v.clone()))
+        let all = before.into_iter().chain(self.runs.range(first..=last));
+        all.map(|(f, (l, v))| ((*f).max(first), (*l).min(last), v.clone()))
             .collect()
     }
 
@@ -69,10 +66,9 @@ impl<T: Clone + PartialEq> OffsetRuns<T> {
     pub fn clear(&mut self, first: Offset, last: Offset) {
         self.split(first);
         self.split(last + 1);
-        let gone: Vec<Offset> = self.runs.range(first..=last).map(|(f, _)| *f).collect();
-        for first in gone {
-            self.runs.remove(&first);
-        }
+        self.runs
+            .extract_if(first..=last, |_, _| true)
+            .for_each(drop);
     }
 
     /// Removes all offsets before this one.

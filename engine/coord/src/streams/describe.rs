@@ -53,15 +53,11 @@ impl StreamsGroup {
 }
 
 fn described(id: &str, member: &Member) -> DescribedStreamsMember {
-    let mut tasks = Tasks::new();
-    member.current.for_each_held(|key, partition| {
-        tasks.entry(key.clone()).or_default().insert(partition);
-    });
     DescribedStreamsMember {
         id: id.to_owned(),
         epoch: member.current.epoch,
         metadata: member.metadata.clone(),
-        tasks,
+        tasks: member.current.held(),
         target: member.target.clone(),
         task_offsets: member.task_offsets.clone(),
         task_end_offsets: member.task_end_offsets.clone(),

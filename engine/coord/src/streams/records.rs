@@ -5,13 +5,12 @@
 use super::topology::{CopartitionIndexes, InternalTopic, Subtopology, Topology};
 use super::types::{Endpoint, MemberMetadata, Role, TaskKey, Tasks};
 use crate::codec::{
-    RecordError, RecordReader, fixed, put_compact_i32s, put_compact_length, put_compact_string,
-    put_compact_strings, put_compact_structs, put_no_tagged_fields, put_nullable_compact_string,
-    put_string, put_tagged_fields,
+    RecordError, RecordReader, begin_value, end_value, fixed, group_record, put_compact_i32s,
+    put_compact_length, put_compact_string, put_compact_strings, put_compact_structs,
+    put_no_tagged_fields, put_nullable_compact_string, put_tagged_fields, read_tagged_value,
+    read_value,
 };
-use crate::reconcile::records::{
-    begin_value, put_epoch, put_partitions, read_epoch, read_partitions,
-};
+use crate::reconcile::records::{put_epoch, put_partitions, read_epoch, read_partitions};
 use crate::reconcile::{CurrentAssignment, MemberState, PartitionEpochs};
 use bytes::{BufMut, Bytes, BytesMut};
 use millrace_records::key_values::KeyValue;
@@ -71,27 +70,15 @@ impl StreamsGroupRecord {
         }
         let group = k.string()?;
         let record = match kind {
-            GROUP => Self::Group(read_value(value, read_group)?),
+            GROUP => Self::Group(read_tagged_value(value, read_group)?),
             TOPOLOGY => Self::Topology(read_value(value, read_topology)?),
             MEMBER => Self::Member(k.string()?, read_value(value, read_member)?),
-            TARGET_EPOCH => Self::TargetEpoch(value.map(read_epoch).transpose()?),
+            TARGET_EPOCH => Self::TargetEpoch(read_tagged_value(value, read_epoch)?),
             TARGET => Self::Target(k.string()?, read_value(value, read_target)?),
             _ => Self::Current(k.string()?, read_value(value, read_current)?),
         };
         k.end()?;
         Ok(Some((group, record)))
-    }
-
-    pub const fn is_tombstone(&self) -> bool {
-        matches!(
-            self,
-            Self::Group(None)
-                | Self::Topology(None)
-                | Self::Member(_, None)
-                | Self::TargetEpoch(None)
-                | Self::Target(_, None)
-                | Self::Current(_, None)
-        )
     }
 
     pub fn encode(&self, group: &str) -> KeyValue {
@@ -103,30 +90,8 @@ impl StreamsGroupRecord {
             Self::Target(id, value) => (TARGET, Some(id), value.as_ref().map(encode_target)),
             Self::Current(id, value) => (CURRENT, Some(id), value.as_ref().map(encode_current)),
         };
-        let mut key = BytesMut::new();
-        key.put_i16(kind);
-        put_string(group, &mut key);
-        member.inspect(|id| put_string(id, &mut key));
-        let key = key.freeze();
-        KeyValue { key, value }
+        group_record(kind, group, member, value)
     }
-}
-
-fn read_value<T>(
-    value: Option<&[u8]>,
-    read: fn(&mut RecordReader) -> Result<T, RecordError>,
-) -> Result<Option<T>, RecordError> {
-    let Some(value) = value else {
-        return Ok(None);
-    };
-    let (_, mut r) = RecordReader::versioned(value, 0)?;
-    let value = read(&mut r)?;
-    r.end().map(|()| Some(value))
-}
-
-fn end_value(mut out: BytesMut) -> Bytes {
-    put_no_tagged_fields(&mut out);
-    out.freeze()
 }
 
 fn read_pairs(r: &mut RecordReader) -> Result<BTreeMap<String, String>, RecordError> {
@@ -182,7 +147,7 @@ fn encode_group(value: &GroupValue) -> Bytes {
 }
 
 fn read_member(r: &mut RecordReader) -> Result<MemberMetadata, RecordError> {
-    let member = MemberMetadata {
+    Ok(MemberMetadata {
         instance: r.nullable_string()?,
         rack: r.nullable_string()?,
         client_id: r.string()?,
@@ -192,8 +157,7 @@ fn read_member(r: &mut RecordReader) -> Result<MemberMetadata, RecordError> {
         process: r.string()?.into(),
         endpoint: read_endpoint(r)?,
         tags: read_pairs(r)?,
-    };
-    r.skip_tagged_fields().map(|()| member)
+    })
 }
 
 /// A nullable struct begins with a byte that says whether it is there.
@@ -263,7 +227,7 @@ fn put_tasks<P>(
 fn read_target(r: &mut RecordReader) -> Result<Tasks, RecordError> {
     let tasks = read_tasks(r, NO_EPOCH)?.into_iter();
     let tasks = tasks.map(|(key, partitions)| (key, partitions.into_keys().collect()));
-    r.skip_tagged_fields().map(|()| tasks.collect())
+    Ok(tasks.collect())
 }
 
 fn encode_target(target: &Tasks) -> Bytes {
@@ -277,14 +241,13 @@ fn encode_target(target: &Tasks) -> Bytes {
 
 fn read_current(r: &mut RecordReader) -> Result<CurrentAssignment<TaskKey>, RecordError> {
     let epoch = r.i32()?;
-    let current = CurrentAssignment {
+    Ok(CurrentAssignment {
         epoch,
         previous_epoch: r.i32()?,
         state: MemberState::of_code(r.i8()?, FIRST_STATE),
         assigned: read_tasks(r, epoch)?,
         revoking: read_tasks(r, epoch)?,
-    };
-    r.skip_tagged_fields().map(|()| current)
+    })
 }
 
 fn encode_current(current: &CurrentAssignment<TaskKey>) -> Bytes {
@@ -308,13 +271,12 @@ fn encode_current(current: &CurrentAssignment<TaskKey>) -> Bytes {
 // Topologies ---------------------------------------------------------------------------------------------------------
 
 fn read_topology(r: &mut RecordReader) -> Result<Topology, RecordError> {
-    let topology = Topology {
+    Ok(Topology {
         epoch: r.i32()?,
         subtopologies: r.structs(STRUCT_BYTES_MIN, |r| {
             Ok((r.string()?.into(), read_subtopology(r)?))
         })?,
-    };
-    r.skip_tagged_fields().map(|()| topology)
+    })
 }
 
 /// No Kafka release accepts regular expressions, so their lists are empty.

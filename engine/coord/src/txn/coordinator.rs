@@ -5,7 +5,7 @@
 use super::records::{TxnValue, decode_key, encode_key};
 use super::types::{
     AddPartitions, DescribedTxn, InitProducer, ListedTxn, Producer, TopicPartitions, TxnError,
-    TxnProducer, TxnState,
+    TxnProducer, TxnState, first_epoch_of,
 };
 use crate::codec::RecordError;
 use crate::memory::CoordinatorBudget;
@@ -252,10 +252,7 @@ impl TxnCoordinator {
             expected => {
                 let next = if is_exhausted(now.epoch) {
                     match ctx.spare_id {
-                        Some(id) => Producer {
-                            id,
-                            epoch: ProducerEpoch::FIRST,
-                        },
+                        Some(id) => first_epoch_of(id),
                         None => return Ok(TxnStepResult::NeedsProducerId),
                     }
                 } else {
@@ -283,10 +280,7 @@ impl TxnCoordinator {
         let Some(id) = ctx.spare_id else {
             return Ok(TxnStepResult::NeedsProducerId);
         };
-        let producer = Producer {
-            id,
-            epoch: ProducerEpoch::FIRST,
-        };
+        let producer = first_epoch_of(id);
         let value = initial_value(request, producer, id, ctx);
         self.write(&request.transactional_id, value, ProducerEpoch::NONE, ctx)?;
         Ok(TxnStepResult::Done(producer))
@@ -434,10 +428,7 @@ impl TxnCoordinator {
             return Ok(());
         }
         let producer = match value.next_producer_id {
-            0.. => Producer {
-                id: value.next_producer_id,
-                epoch: ProducerEpoch::FIRST,
-            },
+            0.. => first_epoch_of(value.next_producer_id),
             ..0 => value.producer,
         };
         let last_epoch = txn.last_epoch;

@@ -6,7 +6,7 @@ use super::coordinator::{
     EPOCH_BUMP_VERSION, Txn, TxnCoordinator, TxnCtx, TxnStepResult, is_exhausted,
 };
 use super::records::TxnValue;
-use super::types::{EndTxn, Producer, TxnError, TxnState};
+use super::types::{EndTxn, Producer, TxnError, TxnState, first_epoch_of};
 use millrace_types::ProducerEpoch;
 
 impl TxnCoordinator {
@@ -117,10 +117,7 @@ impl TxnCoordinator {
         };
         self.write(&request.of.transactional_id, value, before.epoch, ctx)?;
         Ok(TxnStepResult::Done(match next_producer_id {
-            0.. => Producer {
-                id: next_producer_id,
-                epoch: ProducerEpoch::FIRST,
-            },
+            0.. => first_epoch_of(next_producer_id),
             ..0 => Producer {
                 id: before.id,
                 epoch,

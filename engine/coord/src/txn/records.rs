@@ -2,10 +2,10 @@
 //!
 //! Malformed input is an error, never a panic. Lengths and counts are checked against the input before anything is allocated.
 
-use super::types::{Producer, TopicPartitions, TxnState};
+use super::types::{Producer, TopicPartitions, TxnState, first_epoch_of};
 use crate::codec::{
-    RecordError, RecordReader, fixed, put_compact_i32s, put_compact_length, put_compact_string,
-    put_no_tagged_fields, put_string, put_uvarint,
+    RecordError, RecordReader, fixed, put_compact_i32s, put_compact_string, put_compact_structs,
+    put_string, put_tagged_fields, put_uvarint,
 };
 use bytes::{BufMut, Bytes, BytesMut};
 use millrace_types::ProducerEpoch;
@@ -66,11 +66,7 @@ impl TxnValue {
     /// Whether this is the producer id with which the client continues after the transaction, because its old one has no
     /// epochs left. The client knows the new id as soon as the end is decided.
     pub fn is_next(&self, producer: Producer) -> bool {
-        let next = Producer {
-            id: self.next_producer_id,
-            epoch: ProducerEpoch::FIRST,
-        };
-        self.state.is_prepared() && producer == next
+        self.state.is_prepared() && producer == first_epoch_of(self.next_producer_id)
     }
 
     /// # Errors
@@ -117,26 +113,15 @@ impl TxnValue {
         self.put_partitions(&mut out);
         out.put_i64(self.updated_ms);
         out.put_i64(self.started_ms);
-        let ids = [
-            (TAG_PREVIOUS_PRODUCER_ID, self.previous_producer_id),
-            (TAG_NEXT_PRODUCER_ID, self.next_producer_id),
+        let previous = self.previous_producer_id.to_be_bytes();
+        let next = self.next_producer_id.to_be_bytes();
+        let version = self.client_version.to_be_bytes();
+        let fields = [
+            (self.previous_producer_id != -1).then_some((TAG_PREVIOUS_PRODUCER_ID, &previous[..])),
+            (self.next_producer_id != -1).then_some((TAG_NEXT_PRODUCER_ID, &next[..])),
+            (self.client_version != 0).then_some((TAG_CLIENT_VERSION, &version[..])),
         ];
-        let said = ids.into_iter().filter(|(_, id)| *id != -1);
-        let has_version = self.client_version != 0;
-        put_uvarint(
-            said.clone().count() as u32 + u32::from(has_version),
-            &mut out,
-        );
-        for (tag, id) in said {
-            put_uvarint(tag, &mut out);
-            put_uvarint(8, &mut out);
-            out.put_i64(id);
-        }
-        if has_version {
-            put_uvarint(TAG_CLIENT_VERSION, &mut out);
-            put_uvarint(2, &mut out);
-            out.put_i16(self.client_version);
-        }
+        put_tagged_fields(&Vec::from_iter(fields.into_iter().flatten()), &mut out);
         out.freeze()
     }
 
@@ -145,12 +130,10 @@ impl TxnValue {
             // Null, as in Kafka before the first transaction.
             return put_uvarint(0, out);
         }
-        put_compact_length(self.partitions.len(), out);
-        for (topic, indexes) in &self.partitions {
+        put_compact_structs(&self.partitions, out, |(topic, indexes), out| {
             put_compact_string(topic, out);
             put_compact_i32s(indexes.iter(), out);
-            put_no_tagged_fields(out);
-        }
+        });
     }
 }
 

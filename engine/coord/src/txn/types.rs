@@ -2,6 +2,7 @@
 //!
 //! Times are in wall-clock milliseconds, and -1 means "none" where it does in Kafka.
 
+use millrace_types::ProducerEpoch;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -53,6 +54,17 @@ pub struct InitProducer {
 pub struct TxnProducer {
     pub transactional_id: String,
     pub producer: Producer,
+}
+
+impl TxnProducer {
+    /// Builds the identity from the fields of a request.
+    pub fn new(transactional_id: &str, id: i64, epoch: i16) -> TxnProducer {
+        let epoch = ProducerEpoch(epoch);
+        TxnProducer {
+            transactional_id: transactional_id.to_owned(),
+            producer: Producer { id, epoch },
+        }
+    }
 }
 
 /// AddPartitionsToTxn. A batch of a newer client implies it.
@@ -152,4 +164,10 @@ pub struct DescribedTxn {
     /// -1 if no transaction was begun yet.
     pub started_ms: i64,
     pub partitions: TopicPartitions,
+}
+
+/// Returns the producer that starts with a new ID.
+pub(super) fn first_epoch_of(id: i64) -> Producer {
+    let epoch = ProducerEpoch::FIRST;
+    Producer { id, epoch }
 }

@@ -7,9 +7,8 @@ use crate::handlers::common::coordinator_topics::ensure_topic;
 use crate::handlers::common::response::impl_has_error;
 use crate::service::Service;
 use millrace_coord::GROUP_TOPIC;
-use millrace_coord::txn::types::{Producer, TxnProducer};
+use millrace_coord::txn::types::TxnProducer;
 use millrace_meta::access::Operation;
-use millrace_types::ProducerEpoch;
 use millrace_wire::ErrorCode;
 use millrace_wire::add_offsets_to_txn::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
 
@@ -33,13 +32,11 @@ pub(crate) async fn handle(
             ..Default::default()
         };
     }
-    let of = TxnProducer {
-        transactional_id: request.transactional_id.to_string(),
-        producer: Producer {
-            id: request.producer_id,
-            epoch: ProducerEpoch(request.producer_epoch),
-        },
-    };
+    let of = TxnProducer::new(
+        &request.transactional_id,
+        request.producer_id,
+        request.producer_epoch,
+    );
     // Clients look up the group's coordinator only after this request.
     let code = match ensure_topic(service, GROUP_TOPIC).await {
         Err(rejection) => rejection.code,

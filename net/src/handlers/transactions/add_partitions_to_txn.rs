@@ -8,10 +8,9 @@ use crate::handlers::common::items::for_each;
 use crate::handlers::common::partitions::has_partition;
 use crate::handlers::common::response::impl_has_error;
 use crate::service::Service;
-use millrace_coord::txn::types::{AddPartitions, Producer, TopicPartitions, TxnError, TxnProducer};
+use millrace_coord::txn::types::{AddPartitions, TopicPartitions, TxnError, TxnProducer};
 use millrace_meta::Image;
 use millrace_meta::access::Operation;
-use millrace_types::ProducerEpoch;
 use millrace_wire::ErrorCode;
 use millrace_wire::add_partitions_to_txn::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnRequest, AddPartitionsToTxnResponse,
@@ -104,13 +103,7 @@ async fn handle_transaction(
         let indexes = partitions.entry(topic.name.to_string()).or_default();
         indexes.extend(&topic.partitions);
     }
-    let of = TxnProducer {
-        transactional_id: txn.transactional_id.to_string(),
-        producer: Producer {
-            id: txn.producer_id,
-            epoch: ProducerEpoch(txn.producer_epoch),
-        },
-    };
+    let of = TxnProducer::new(&txn.transactional_id, txn.producer_id, txn.producer_epoch);
     let code = |error: TxnError| errors::txn_compat(error, version >= FENCED_VERSION_MIN);
     if txn.verify_only {
         return match service.engine.transactions.missing(of, partitions).await {

@@ -5,9 +5,8 @@ use crate::client_context::ClientContext;
 use crate::errors;
 use crate::handlers::common::response::impl_has_error;
 use crate::service::Service;
-use millrace_coord::txn::types::{EndTxn, Producer, TxnProducer};
+use millrace_coord::txn::types::{EndTxn, TxnProducer};
 use millrace_meta::access::Operation;
-use millrace_types::ProducerEpoch;
 use millrace_wire::ErrorCode;
 use millrace_wire::end_txn::{EndTxnRequest, EndTxnResponse};
 
@@ -32,13 +31,11 @@ pub(crate) async fn handle(
         };
     }
     let end = EndTxn {
-        of: TxnProducer {
-            transactional_id: request.transactional_id.to_string(),
-            producer: Producer {
-                id: request.producer_id,
-                epoch: ProducerEpoch(request.producer_epoch),
-            },
-        },
+        of: TxnProducer::new(
+            &request.transactional_id,
+            request.producer_id,
+            request.producer_epoch,
+        ),
         commit: request.committed,
         version: level(version),
     };

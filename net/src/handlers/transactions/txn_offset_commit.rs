@@ -9,11 +9,10 @@ use crate::handlers::common::offsets::{
 };
 use crate::handlers::common::response::impl_has_error;
 use crate::service::Service;
-use millrace_coord::txn::types::{Membership, Producer, TxnError, TxnProducer};
+use millrace_coord::txn::types::{Membership, TxnError, TxnProducer};
 use millrace_coord::types::{CommitInTxn, CommitOffsets, GroupError, GroupMemberIdentity};
 use millrace_meta::Image;
 use millrace_meta::access::Operation;
-use millrace_types::ProducerEpoch;
 use millrace_wire::ErrorCode;
 use millrace_wire::txn_offset_commit::{
     TxnOffsetCommitRequest, TxnOffsetCommitResponse, TxnOffsetCommitResponsePartition,
@@ -144,13 +143,11 @@ fn prepare_commit(
         instance: request.group_instance_id.map(|id| id.to_string()),
     };
     let commit = CommitInTxn {
-        of: TxnProducer {
-            transactional_id: request.transactional_id.to_string(),
-            producer: Producer {
-                id: request.producer_id,
-                epoch: ProducerEpoch(request.producer_epoch),
-            },
-        },
+        of: TxnProducer::new(
+            &request.transactional_id,
+            request.producer_id,
+            request.producer_epoch,
+        ),
         membership: match version {
             ADD_VERSION_MIN.. => Membership::Add(2),
             ..ADD_VERSION_MIN => Membership::Verify,

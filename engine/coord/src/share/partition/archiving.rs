@@ -25,17 +25,9 @@ impl SharePartition {
     /// Ends the delivery of records that were not accepted.
     pub(super) fn fail(&mut self, first: Offset, last: Offset, count: i16, cause: FailureCause) {
         if self.config.has_dead_letter_queue {
-            return self.put(
-                first,
-                last,
-                InFlightState::done(DeliveryState::Archiving(cause), count),
-            );
+            return self.settle(first, last, DeliveryState::Archiving(cause), count);
         }
-        self.put(
-            first,
-            last,
-            InFlightState::done(DeliveryState::Archived, count),
-        );
+        self.settle(first, last, DeliveryState::Archived, count);
         let discarded = self
             .discarded
             .get_or_insert(DiscardedRecords { first, records: 0 });
@@ -102,19 +94,11 @@ impl SharePartition {
         }
         for (first, last, flight) in deleted {
             if flight.delivery == DeliveryState::Available {
-                self.put(
-                    first,
-                    last,
-                    InFlightState::done(DeliveryState::Archived, flight.count),
-                );
+                self.settle(first, last, DeliveryState::Archived, flight.count);
             }
         }
         if self.end < log_start {
-            self.put(
-                self.end,
-                log_start - 1,
-                InFlightState::done(DeliveryState::Archived, 0),
-            );
+            self.settle(self.end, log_start - 1, DeliveryState::Archived, 0);
             self.end = log_start;
         }
         self.advance();

@@ -176,8 +176,7 @@ impl SharePartition {
     fn deliver_new(&mut self, acquisition: &mut Acquisition, first: Offset, last: Offset) {
         if first > self.end {
             // The log no longer has these offsets.
-            let gone = InFlightState::done(DeliveryState::Archived, 0);
-            self.put(self.end, first - 1, gone);
+            self.settle(self.end, first - 1, DeliveryState::Archived, 0);
         }
         self.end = last + 1;
         let size = i64::try_from(acquisition.request.batch_size).unwrap_or(i64::MAX);
@@ -231,15 +230,14 @@ impl SharePartition {
     fn skip(&mut self, first: Offset, last: Offset) {
         for (first, last, flight) in self.in_flight.within(first.max(self.start), last) {
             if flight.delivery == DeliveryState::Available {
-                let gone = InFlightState::done(DeliveryState::Archived, flight.count);
-                self.put(first, last, gone);
+                self.settle(first, last, DeliveryState::Archived, flight.count);
             }
         }
         let last = last.min(self.start + self.config.in_flight_max - 1);
         if first <= self.end && self.end <= last {
             let first = self.end;
             self.end = last + 1;
-            self.put(first, last, InFlightState::done(DeliveryState::Archived, 0));
+            self.settle(first, last, DeliveryState::Archived, 0);
         }
     }
 }

@@ -265,19 +265,11 @@ impl SharePartition {
             let count = flight.count;
             match how {
                 AckType::Accept => {
-                    self.put(
-                        first,
-                        last,
-                        InFlightState::done(DeliveryState::Acknowledged, count),
-                    );
+                    self.settle(first, last, DeliveryState::Acknowledged, count);
                 }
                 AckType::Reject => self.fail(first, last, count, FailureCause::Rejected),
                 AckType::Gap => {
-                    self.put(
-                        first,
-                        last,
-                        InFlightState::done(DeliveryState::Archived, count),
-                    );
+                    self.settle(first, last, DeliveryState::Archived, count);
                 }
                 AckType::Release => self.release_or_archive(first, last, count, flight.batch),
                 AckType::Renew => {
@@ -401,6 +393,11 @@ impl SharePartition {
         self.changed.set(first, last, (state, flight.count));
         self.in_flight.set(first, last, flight);
         self.is_changed = true;
+    }
+
+    /// Puts a range into a state from which it is not delivered again.
+    fn settle(&mut self, first: Offset, last: Offset, delivery: DeliveryState, count: i16) {
+        self.put(first, last, InFlightState::done(delivery, count));
     }
 
     /// Moves the start past records that are done.
