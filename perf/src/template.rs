@@ -441,7 +441,8 @@ mod tests {
     #[test]
     fn values_do_not_compress() {
         let bytes = batch(1_024, 60).expect("builds").bytes;
-        let packed = Compression::Zstd.compress(&bytes).expect("compresses");
+        let packed =
+            millrace_wire::compress::compress(Compression::Zstd, &bytes).expect("compresses");
         assert!(
             packed.len() * 100 > bytes.len() * 95,
             "{} of {}",

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use millrace_meta::TopicConfig;
 use millrace_meta::config::TimestampType;
 use millrace_records::search::{Search, TimestampQuery};
-use millrace_records::{BatchHeader, CRC_START, Checked, Codec, LOG_OVERHEAD, crc32c};
+use millrace_records::{BatchHeader, CRC_START, Checked, Compression, LOG_OVERHEAD, crc32c};
 use millrace_storage::log::decompress::{RecordSizeLimit, validate_blocking as check_compressed};
 use millrace_storage::log::validate::RecordValidator;
 use millrace_types::Offset;
@@ -74,7 +74,7 @@ fn check(data: &[u8]) {
     let records = records(&batch);
     let looked = look(data);
     let Some(records) = records else {
-        let compressed = whole.codec() != Ok(Codec::None);
+        let compressed = whole.codec() != Ok(Compression::None);
         assert!(stored.is_none() || compressed, "what is stored can be read");
         return;
     };

@@ -1,7 +1,7 @@
 //! Streaming compression of a batch's records, in the framing that Kafka clients use. Only the output and one input block are buffered.
 
 use super::lz4::Lz4High;
-use crate::Codec;
+use crate::Compression;
 use std::io::{self, Write};
 
 /// The header that Java clients put in front of snappy blocks: magic, version, oldest compatible version.
@@ -47,12 +47,12 @@ pub enum Deflate {
 }
 
 /// Upper bound for the encoder's memory, without its output.
-pub fn memory_max(codec: Codec, levels: Levels) -> usize {
+pub fn memory_max(codec: Compression, levels: Levels) -> usize {
     match codec {
-        Codec::None => 0,
-        Codec::Gzip | Codec::Snappy | Codec::Lz4 => 1 << 20,
-        Codec::Zstd if levels.zstd < ZSTD_SLOW => 8 << 20,
-        Codec::Zstd => 32 << 20,
+        Compression::None => 0,
+        Compression::Gzip | Compression::Snappy | Compression::Lz4 => 1 << 20,
+        Compression::Zstd if levels.zstd < ZSTD_SLOW => 8 << 20,
+        Compression::Zstd => 32 << 20,
     }
 }
 
@@ -60,8 +60,8 @@ pub fn memory_max(codec: Codec, levels: Levels) -> usize {
 ///
 /// # Errors
 /// The codec's library fails.
-pub fn compress(codec: Codec, input: &[u8]) -> io::Result<Vec<u8>> {
-    if codec == Codec::Zstd {
+pub fn compress(codec: Compression, input: &[u8]) -> io::Result<Vec<u8>> {
+    if codec == Compression::Zstd {
         // Unlike a stream, this frame states its content size, so decoders need no window larger than the input.
         return zstd::bulk::compress(input, Levels::default().zstd);
     }
@@ -72,29 +72,29 @@ pub fn compress(codec: Codec, input: &[u8]) -> io::Result<Vec<u8>> {
 
 impl Deflate {
     /// Uses Kafka's default levels.
-    pub fn new(codec: Codec) -> io::Result<Deflate> {
+    pub fn new(codec: Compression) -> io::Result<Deflate> {
         Deflate::append_to(Vec::new(), codec, Levels::default())
     }
 
     /// Appends the compressed bytes to `out`.
-    pub fn append_to(mut out: Vec<u8>, codec: Codec, levels: Levels) -> io::Result<Deflate> {
+    pub fn append_to(mut out: Vec<u8>, codec: Compression, levels: Levels) -> io::Result<Deflate> {
         Ok(match codec {
-            Codec::None => Deflate::None(out),
-            Codec::Gzip => {
+            Compression::None => Deflate::None(out),
+            Compression::Gzip => {
                 let level = u32::try_from(levels.gzip).map(flate2::Compression::new);
                 let level = level.unwrap_or_default();
                 Deflate::Gzip(flate2::write::GzEncoder::new(out, level))
             }
-            Codec::Snappy => {
+            Compression::Snappy => {
                 out.extend(XERIAL_HEADER);
                 let block = Vec::new();
                 Deflate::Snappy { out, block }
             }
-            Codec::Lz4 if levels.lz4 != LZ4_FAST => {
+            Compression::Lz4 if levels.lz4 != LZ4_FAST => {
                 Deflate::Lz4High(Box::new(Lz4High::new(out, levels.lz4)))
             }
-            Codec::Lz4 => Deflate::Lz4(Box::new(lz4_flex::frame::FrameEncoder::new(out))),
-            Codec::Zstd => {
+            Compression::Lz4 => Deflate::Lz4(Box::new(lz4_flex::frame::FrameEncoder::new(out))),
+            Compression::Zstd => {
                 let mut encoder = zstd::stream::write::Encoder::new(out, levels.zstd)?;
                 encoder.window_log(ZSTD_WINDOW_LOG)?;
                 match levels.zstd {
@@ -187,12 +187,12 @@ mod tests {
         let data: Vec<u8> = (0..300_000u32).map(|n| (n / 7 % 251) as u8).collect();
         let of = |gzip, lz4, zstd| Levels { gzip, lz4, zstd };
         for (codec, levels) in [
-            (Codec::Gzip, of(1, 9, 3)),
-            (Codec::Gzip, of(9, 9, 3)),
-            (Codec::Lz4, of(-1, 1, 3)),
-            (Codec::Lz4, of(-1, 17, 3)),
-            (Codec::Zstd, of(-1, 9, -50)),
-            (Codec::Zstd, of(-1, 9, 22)),
+            (Compression::Gzip, of(1, 9, 3)),
+            (Compression::Gzip, of(9, 9, 3)),
+            (Compression::Lz4, of(-1, 1, 3)),
+            (Compression::Lz4, of(-1, 17, 3)),
+            (Compression::Zstd, of(-1, 9, -50)),
+            (Compression::Zstd, of(-1, 9, 22)),
         ] {
             let mut deflate = Deflate::append_to(b"before".to_vec(), codec, levels).unwrap();
             let parts = data.chunks(8 << 10);
@@ -209,11 +209,11 @@ mod tests {
     #[test]
     fn every_codec_comes_back_as_it_went_in() {
         let all = [
-            Codec::None,
-            Codec::Gzip,
-            Codec::Snappy,
-            Codec::Lz4,
-            Codec::Zstd,
+            Compression::None,
+            Compression::Gzip,
+            Compression::Snappy,
+            Compression::Lz4,
+            Compression::Zstd,
         ];
         for codec in all {
             for bytes in [0, 1, 1_000, XERIAL_BLOCK_BYTES, 3 * XERIAL_BLOCK_BYTES + 5] {

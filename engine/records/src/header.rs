@@ -43,13 +43,42 @@ pub const CONTROL: i16 = 1 << 5;
 pub const CRC_START: usize = at::ATTRIBUTES;
 
 /// Compression of the records of a batch (attribute bits 0 to 2).
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Codec {
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum Compression {
+    #[default]
     None = 0,
     Gzip = 1,
     Snappy = 2,
     Lz4 = 3,
     Zstd = 4,
+}
+
+impl Compression {
+    /// In the order of their codes.
+    pub const ALL: [Compression; 5] = [Self::None, Self::Gzip, Self::Snappy, Self::Lz4, Self::Zstd];
+
+    /// From the attributes of a batch. The error is the unknown code.
+    pub fn from_attributes(attributes: i16) -> Result<Self, u8> {
+        let code = (attributes & CODEC) as u8;
+        Self::ALL.get(usize::from(code)).copied().ok_or(code)
+    }
+
+    /// As named in configurations.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::None => "none",
+            Self::Gzip => "gzip",
+            Self::Snappy => "snappy",
+            Self::Lz4 => "lz4",
+            Self::Zstd => "zstd",
+        }
+    }
+
+    pub fn from_name(name: &str) -> Option<Self> {
+        Self::ALL
+            .into_iter()
+            .find(|compression| compression.name() == name)
+    }
 }
 
 /// Why a batch is rejected. Each maps to one Kafka error.
@@ -162,15 +191,8 @@ impl BatchHeader {
         self.last_offset().saturating_add(1)
     }
 
-    pub fn codec(&self) -> Result<Codec, BatchError> {
-        match self.attributes & CODEC {
-            0 => Ok(Codec::None),
-            1 => Ok(Codec::Gzip),
-            2 => Ok(Codec::Snappy),
-            3 => Ok(Codec::Lz4),
-            4 => Ok(Codec::Zstd),
-            other => Err(BatchError::Codec(other as u8)),
-        }
+    pub fn codec(&self) -> Result<Compression, BatchError> {
+        Compression::from_attributes(self.attributes).map_err(BatchError::Codec)
     }
 
     pub fn is_log_append_time(&self) -> bool {
@@ -178,7 +200,7 @@ impl BatchHeader {
     }
 
     /// Sets the codec in the attributes.
-    pub fn set_codec(&mut self, codec: Codec) {
+    pub fn set_codec(&mut self, codec: Compression) {
         self.attributes = self.attributes & !CODEC | codec as i16;
     }
 
@@ -286,7 +308,7 @@ impl Checked {
             });
         }
         let records = match codec {
-            Codec::None => {
+            Compression::None => {
                 let records = &bytes[BATCH_HEADER_BYTES..];
                 let summary = match tags {
                     Some(tags) => tags.check_and_push(records, header.record_count),
@@ -294,7 +316,7 @@ impl Checked {
                 };
                 Some(summary.map_err(BatchError::Records)?)
             }
-            Codec::Gzip | Codec::Snappy | Codec::Lz4 | Codec::Zstd => None,
+            Compression::Gzip | Compression::Snappy | Compression::Lz4 | Compression::Zstd => None,
         };
         Ok(Checked { header, records })
     }

@@ -1,6 +1,6 @@
 //! Streaming decompression of a batch's records. Memory use and the output of each read are bounded, whatever the compression ratio.
 
-use crate::Codec;
+use crate::Compression;
 use millrace_types::limits::{
     INFLATE_STEP_BYTES, INFLATE_WINDOW_BYTES_MAX, WIDE_WINDOW_INFLATED_BYTES_MAX,
 };
@@ -27,21 +27,21 @@ const ZSTD_SINGLE_SEGMENT: u8 = 1 << 5;
 const GZIP_EMPTY_MEMBERS_MAX: u32 = 8;
 
 /// Returns the records in `body` as a stream. One read inflates `INFLATE_STEP_BYTES`, or one lz4 block of up to 4 MiB.
-pub fn inflate<'a>(codec: Codec, body: &'a [u8]) -> io::Result<Box<dyn BufRead + 'a>> {
+pub fn inflate<'a>(codec: Compression, body: &'a [u8]) -> io::Result<Box<dyn BufRead + 'a>> {
     inflate_within(codec, body, usize::MAX)
 }
 
 /// Like [`inflate`], but fails once a zstd window above 8 MiB holds more than `window_bytes_max`.
 pub fn inflate_within<'a>(
-    codec: Codec,
+    codec: Compression,
     body: &'a [u8],
     window_bytes_max: usize,
 ) -> io::Result<Box<dyn BufRead + 'a>> {
     Ok(match codec {
-        Codec::None => Box::new(body),
-        Codec::Gzip => steps(Gzip::new(body)),
-        Codec::Lz4 => steps(lz4_flex::frame::FrameDecoder::new(body)),
-        Codec::Zstd => {
+        Compression::None => Box::new(body),
+        Compression::Gzip => steps(Gzip::new(body)),
+        Compression::Lz4 => steps(lz4_flex::frame::FrameDecoder::new(body)),
+        Compression::Zstd => {
             let mut decoder = zstd::stream::read::Decoder::with_buffer(body)?;
             match zstd_window(body) {
                 ..=INFLATE_WINDOW_BYTES_MAX => {
@@ -62,27 +62,27 @@ pub fn inflate_within<'a>(
                 }
             }
         }
-        Codec::Snappy => steps(Snappy::new(body)),
+        Compression::Snappy => steps(Snappy::new(body)),
     })
 }
 
 /// The window of `body` if it is too large for [`memory_max`] to cover, else 0.
-pub fn wide_window_bytes(codec: Codec, body: &[u8]) -> usize {
+pub fn wide_window_bytes(codec: Compression, body: &[u8]) -> usize {
     match codec {
-        Codec::Zstd if zstd_window(body) > INFLATE_WINDOW_BYTES_MAX => zstd_window(body),
+        Compression::Zstd if zstd_window(body) > INFLATE_WINDOW_BYTES_MAX => zstd_window(body),
         _ => 0,
     }
 }
 
 /// Upper bound for the memory that inflating `body` takes, unless its window is wider than [`WIDE_WINDOW_INFLATED_BYTES_MAX`].
-pub fn memory_max(codec: Codec, body: &[u8]) -> usize {
+pub fn memory_max(codec: Compression, body: &[u8]) -> usize {
     let window = match codec {
-        Codec::None => return 0,
-        Codec::Gzip => INFLATE_STEP_BYTES,
-        Codec::Zstd if zstd_window(body) > INFLATE_WINDOW_BYTES_MAX => {
+        Compression::None => return 0,
+        Compression::Gzip => INFLATE_STEP_BYTES,
+        Compression::Zstd if zstd_window(body) > INFLATE_WINDOW_BYTES_MAX => {
             WIDE_WINDOW_INFLATED_BYTES_MAX
         }
-        Codec::Snappy | Codec::Lz4 | Codec::Zstd => INFLATE_WINDOW_BYTES_MAX,
+        Compression::Snappy | Compression::Lz4 | Compression::Zstd => INFLATE_WINDOW_BYTES_MAX,
     };
     window + 4 * INFLATE_STEP_BYTES
 }
@@ -336,7 +336,7 @@ mod tests {
 
     fn inflated(body: &[u8]) -> io::Result<Vec<u8>> {
         let mut out = Vec::new();
-        inflate(Codec::Snappy, body)?.read_to_end(&mut out)?;
+        inflate(Compression::Snappy, body)?.read_to_end(&mut out)?;
         Ok(out)
     }
 
@@ -377,7 +377,7 @@ mod tests {
         };
         let read = |body: &[u8]| {
             let mut out = Vec::new();
-            let read = inflate(Codec::Gzip, body).and_then(|mut r| r.read_to_end(&mut out));
+            let read = inflate(Compression::Gzip, body).and_then(|mut r| r.read_to_end(&mut out));
             read.map(|_| out).map_err(|error| error.to_string())
         };
         let body = [member(b"one, "), member(b""), member(b"two")].concat();
@@ -397,7 +397,7 @@ mod tests {
         let body = compressor.compress(&data).unwrap();
         assert_ne!(body[4] & ZSTD_SINGLE_SEGMENT, 0);
         let mut out = Vec::new();
-        inflate(Codec::Zstd, &body)
+        inflate(Compression::Zstd, &body)
             .unwrap()
             .read_to_end(&mut out)
             .unwrap();
@@ -413,7 +413,8 @@ mod tests {
             encoder.finish().unwrap()
         };
         let length = |body: &[u8]| {
-            let mut records = inflate_within(Codec::Zstd, body, WIDE_WINDOW_INFLATED_BYTES_MAX)?;
+            let mut records =
+                inflate_within(Compression::Zstd, body, WIDE_WINDOW_INFLATED_BYTES_MAX)?;
             io::copy(&mut records, &mut io::sink())
         };
         let most = WIDE_WINDOW_INFLATED_BYTES_MAX;

@@ -3,7 +3,7 @@
 use crate::build;
 use crate::framing;
 use crate::inflate::{bad, inflate};
-use crate::{BatchHeader, Codec};
+use crate::{BatchHeader, Compression};
 use bytes::Bytes;
 use millrace_types::Producer;
 use millrace_types::limits::BATCH_HEADER_BYTES;
@@ -90,8 +90,9 @@ pub fn records(batch: &[u8]) -> io::Result<Vec<StoredRecord>> {
         return Err(bad("batch exceeds the record count limit"));
     }
     let all = match header.codec()? {
-        Codec::None => Bytes::copy_from_slice(body),
-        codec @ (Codec::Gzip | Codec::Snappy | Codec::Lz4 | Codec::Zstd) => {
+        Compression::None => Bytes::copy_from_slice(body),
+        codec
+        @ (Compression::Gzip | Compression::Snappy | Compression::Lz4 | Compression::Zstd) => {
             Bytes::from(inflated(codec, body)?)
         }
     };
@@ -113,7 +114,7 @@ pub fn records(batch: &[u8]) -> io::Result<Vec<StoredRecord>> {
     }
 }
 
-fn inflated(codec: Codec, body: &[u8]) -> io::Result<Vec<u8>> {
+fn inflated(codec: Compression, body: &[u8]) -> io::Result<Vec<u8>> {
     let mut out = Vec::new();
     let one_more = INFLATED_BYTES_MAX as u64 + 1;
     inflate(codec, body)?.take(one_more).read_to_end(&mut out)?;

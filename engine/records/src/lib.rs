@@ -17,7 +17,7 @@ pub mod schema_tags;
 pub mod search;
 
 pub use header::{
-    APPEND_TIME, BatchError, BatchHeader, CONTROL, CRC_START, Checked, Codec, DELETE_HORIZON,
+    APPEND_TIME, BatchError, BatchHeader, CONTROL, CRC_START, Checked, Compression, DELETE_HORIZON,
     LOG_OVERHEAD, TRANSACTIONAL, at, claimed_codec, claims_transaction, crc32c, restamp,
     sequence_add, stamp,
 };

@@ -2,7 +2,7 @@
 
 use crate::framing::{self, long};
 use crate::inflate::{bad, inflate};
-use crate::{BatchHeader, Codec};
+use crate::{BatchHeader, Compression};
 use millrace_rt as rt;
 use millrace_types::limits::{
     BATCH_HEADER_BYTES, BATCH_INFLATED_BYTES_MAX, COMPACTED_RECORD_BYTES_MAX, INFLATE_STEP_BYTES,
@@ -46,7 +46,7 @@ impl<'a> Records<'a> {
             last_offset_delta: header.last_offset_delta,
             due: 0,
             left: match codec {
-                Codec::None => body.len() as u64,
+                Compression::None => body.len() as u64,
                 _ => BATCH_INFLATED_BYTES_MAX,
             },
             record: Vec::new(),

@@ -2,7 +2,7 @@
 
 use super::inflate::{bad, inflate};
 use crate::framing;
-use crate::{BatchError, BatchHeader, Codec};
+use crate::{BatchError, BatchHeader, Compression};
 use millrace_rt as rt;
 use millrace_types::Offset;
 use millrace_types::limits::{BATCH_HEADER_BYTES, BATCH_INFLATED_BYTES_MAX, INFLATE_STEP_BYTES};
@@ -103,7 +103,7 @@ impl<'a> Search<'a> {
             .ok_or_else(|| bad("batch is truncated"))?;
         let codec = header.codec()?;
         let left = match codec {
-            Codec::None => body.len() as u64,
+            Compression::None => body.len() as u64,
             _ => BATCH_INFLATED_BYTES_MAX,
         };
         Ok(Search {

@@ -8,7 +8,7 @@ use millrace_types::limits::BATCH_HEADER_BYTES;
 use millrace_types::{LeaderEpoch, Offset, ProducerEpoch};
 use thiserror::Error;
 
-use super::compress::{CompressError, Compression};
+use super::compress::{CompressError, Compression, compress, decompress};
 use super::error::WireError;
 use super::primitives::{Reader, Writer};
 use super::record::Record;
@@ -114,13 +114,16 @@ impl Batch {
 
     pub fn compression(&self) -> Result<Compression, CompressError> {
         Compression::from_attributes(self.header.attributes)
+            .map_err(|code| CompressError::Unknown { code })
     }
 
     /// The records, one at a time. Decompresses them first, into at most `decompressed_bytes_max`.
     pub fn records(&self, decompressed_bytes_max: usize) -> Result<RecordIter, BatchError> {
         let body = match self.compression()? {
             Compression::None => self.body.clone(),
-            compression => Bytes::from(compression.decompress(&self.body, decompressed_bytes_max)?),
+            compression => {
+                Bytes::from(decompress(compression, &self.body, decompressed_bytes_max)?)
+            }
         };
         let count = self.header.record_count;
         match usize::try_from(count) {
@@ -268,7 +271,7 @@ impl BatchBuilder {
         assert!(self.count > 0, "batch has no records");
         let body = match self.compression {
             Compression::None => self.records.into_bytes(),
-            compression => Bytes::from(compression.compress(self.records.written())?),
+            compression => Bytes::from(compress(compression, self.records.written())?),
         };
         let size = HEADER_BYTES + body.len();
         let max = i32::MAX as usize;

@@ -1,21 +1,11 @@
 //! Compresses and decompresses the records of a batch in one call, with the engine's codecs and a limit on the output.
 use std::io::{self, Read};
 
+use millrace_records::deflate;
 use millrace_records::inflate::inflate;
-use millrace_records::{Codec, deflate};
 use thiserror::Error;
 
-/// The codec of a batch's records: bits 0 to 2 of its attributes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-#[repr(u8)]
-pub enum Compression {
-    #[default]
-    None = 0,
-    Gzip = 1,
-    Snappy = 2,
-    Lz4 = 3,
-    Zstd = 4,
-}
+pub use millrace_records::Compression;
 
 /// Why bytes could not be compressed or decompressed.
 #[derive(Debug, Error)]
@@ -43,81 +33,38 @@ const XERIAL_HEADER_BYTES: usize = 16;
 /// Snappy's densest element yields 64 bytes from 3. A larger claim is false and gets no memory.
 const SNAPPY_RATIO_MAX: usize = 22;
 
-impl Compression {
-    pub const ALL: [Compression; 5] = [Self::None, Self::Gzip, Self::Snappy, Self::Lz4, Self::Zstd];
+/// Compresses all of `input`.
+pub fn compress(compression: Compression, input: &[u8]) -> Result<Vec<u8>, CompressError> {
+    deflate::compress(compression, input).map_err(|source| CompressError::Compress {
+        compression,
+        source,
+    })
+}
 
-    /// From bits 0 to 2 of a batch's attributes.
-    pub fn from_attributes(attributes: i16) -> Result<Self, CompressError> {
-        match (attributes & 7) as u8 {
-            0 => Ok(Self::None),
-            1 => Ok(Self::Gzip),
-            2 => Ok(Self::Snappy),
-            3 => Ok(Self::Lz4),
-            4 => Ok(Self::Zstd),
-            code => Err(CompressError::Unknown { code }),
-        }
+/// Decompresses all of `input` into at most `output_bytes_max`.
+pub fn decompress(
+    compression: Compression,
+    input: &[u8],
+    output_bytes_max: usize,
+) -> Result<Vec<u8>, CompressError> {
+    if compression == Compression::Snappy {
+        return unsnappy(input, output_bytes_max);
     }
-
-    /// As named in configurations.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::None => "none",
-            Self::Gzip => "gzip",
-            Self::Snappy => "snappy",
-            Self::Lz4 => "lz4",
-            Self::Zstd => "zstd",
-        }
-    }
-
-    pub fn from_name(name: &str) -> Option<Self> {
-        Self::ALL
-            .into_iter()
-            .find(|compression| compression.name() == name)
-    }
-
-    /// Compresses all of `input`.
-    pub fn compress(self, input: &[u8]) -> Result<Vec<u8>, CompressError> {
-        deflate::compress(self.codec(), input).map_err(|source| CompressError::Compress {
-            compression: self,
+    // One byte more than allowed distinguishes an output that just fits from one that does not.
+    let limit = (output_bytes_max as u64).saturating_add(1);
+    let mut output = Vec::new();
+    inflate(compression, input)
+        .and_then(|decoder| decoder.take(limit).read_to_end(&mut output))
+        .map_err(|source| CompressError::Damaged {
+            compression,
             source,
-        })
+        })?;
+    if output.len() > output_bytes_max {
+        return Err(CompressError::TooLarge {
+            max: output_bytes_max,
+        });
     }
-
-    /// Decompresses all of `input` into at most `output_bytes_max`.
-    pub fn decompress(
-        self,
-        input: &[u8],
-        output_bytes_max: usize,
-    ) -> Result<Vec<u8>, CompressError> {
-        if self == Self::Snappy {
-            return unsnappy(input, output_bytes_max);
-        }
-        // One byte more than allowed distinguishes an output that just fits from one that does not.
-        let limit = (output_bytes_max as u64).saturating_add(1);
-        let mut output = Vec::new();
-        inflate(self.codec(), input)
-            .and_then(|decoder| decoder.take(limit).read_to_end(&mut output))
-            .map_err(|source| CompressError::Damaged {
-                compression: self,
-                source,
-            })?;
-        if output.len() > output_bytes_max {
-            return Err(CompressError::TooLarge {
-                max: output_bytes_max,
-            });
-        }
-        Ok(output)
-    }
-
-    fn codec(self) -> Codec {
-        match self {
-            Self::None => Codec::None,
-            Self::Gzip => Codec::Gzip,
-            Self::Snappy => Codec::Snappy,
-            Self::Lz4 => Codec::Lz4,
-            Self::Zstd => Codec::Zstd,
-        }
-    }
+    Ok(output)
 }
 
 /// Decodes whole blocks with the `snap` crate. The engine's incremental decoder limits the distance of a copy, which a

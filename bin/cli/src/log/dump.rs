@@ -8,7 +8,7 @@ use millrace_common::config::data_dirs::expand;
 use millrace_common::failure::Failure;
 use millrace_engine::offline::inspect::dump::{Item, dump};
 use millrace_formats::record::Format;
-use millrace_records::{BatchHeader, Codec};
+use millrace_records::BatchHeader;
 use millrace_rt as rt;
 use millrace_storage::journal::entry::EntryKind;
 use millrace_wire::batch::Batch;
@@ -342,8 +342,7 @@ impl<'a, W: Write> Printer<'a, W> {
 
     fn batch(&mut self, position: u64, h: &BatchHeader, crc_fits: bool) -> io::Result<()> {
         let codec = match h.codec() {
-            Ok(Codec::None) => "none".to_string(),
-            Ok(codec) => format!("{codec:?}").to_lowercase(),
+            Ok(codec) => codec.name().to_string(),
             Err(error) => error.to_string(),
         };
         if self.args.json {

@@ -13,7 +13,7 @@ use millrace_base::error::PartitionError;
 use millrace_meta::TopicConfig;
 use millrace_records::framing::Summary;
 use millrace_records::schema_tags::{TagCollector, TagUse};
-use millrace_records::{BatchHeader, Checked, Codec, claimed_codec, inflate};
+use millrace_records::{BatchHeader, Checked, Compression, claimed_codec, inflate};
 use millrace_rt::{self as rt, Permit, Semaphore};
 use millrace_storage::log::append::check_size;
 use millrace_storage::log::decompress::{
@@ -82,7 +82,7 @@ impl<S: DecompressedSink> DecompressedSink for TaggingSink<S> {
 pub fn needs_preparing(config: &TopicConfig, batch: &[u8]) -> bool {
     claimed_codec(batch) != 0
         || config.schema_validation.is_enabled()
-        || codec_of(config).is_some_and(|wanted| wanted != Codec::None)
+        || codec_of(config).is_some_and(|wanted| wanted != Compression::None)
 }
 
 impl CheckedBatch {
@@ -226,7 +226,7 @@ impl Preparer<'_> {
     async fn recompress(
         &self,
         plan: &BatchPlan,
-        codec: Codec,
+        codec: Compression,
         batch: &Bytes,
     ) -> Result<(CheckedBatch, TagCollector), PartitionError> {
         let sink = Recompressor::new(codec, &plan.config, self.shard.journal.payload_bytes_max())?;
@@ -325,7 +325,7 @@ struct BatchPlan {
     /// Known already if the batch is not compressed.
     records: Option<(Summary, TagCollector)>,
     /// The codec to recompress with; `None` if the batch is stored unchanged.
-    codec: Option<Codec>,
+    codec: Option<Compression>,
     /// Upper bound for the size of the recompressed batch; 0 if it is stored unchanged.
     output_max: u64,
     /// Upper bounds for the memory of the encoder and the decoder.

@@ -14,7 +14,7 @@ use millrace_base::injected_bug::InjectedBug;
 use millrace_meta::TopicConfig;
 use millrace_meta::config::TimestampType;
 use millrace_records::framing::Summary;
-use millrace_records::{self as records, BatchHeader, Codec};
+use millrace_records::{self as records, BatchHeader, Compression};
 use millrace_rt::{self as rt, Mono};
 use millrace_types::limits::BATCH_BYTES_MAX;
 use millrace_types::prefetch::prefetch;
@@ -87,7 +87,7 @@ impl PartitionLog {
         }
         check_size(config, bytes.len(), self.journal.payload_bytes_max())?;
         match header.codec() {
-            Ok(Codec::None) => {
+            Ok(Compression::None) => {
                 RecordValidator::of(config, clock.wall_ms).check(header, records, bytes)?
             }
             // The records were validated during decompression, but the topic may have become compacted since.

@@ -7,7 +7,7 @@ use millrace_base::error::{PartitionError, RefusedRecords};
 use millrace_meta::TopicConfig;
 use millrace_records::framing::{self, Outline, Summary};
 use millrace_records::inflate::inflate_within;
-use millrace_records::{BatchHeader, Codec};
+use millrace_records::{BatchHeader, Compression};
 use millrace_types::limits::{
     BATCH_HEADER_BYTES, BATCH_INFLATED_BYTES_MAX, COMPACTED_RECORD_BYTES_MAX, INFLATE_STEP_BYTES,
     WIDE_WINDOW_INFLATED_BYTES_MAX,
@@ -123,7 +123,7 @@ impl<'a, S: DecompressedSink> DecompressingValidator<'a, S> {
         let body = &batch[BATCH_HEADER_BYTES..];
         let codec = header.codec().map_err(PartitionError::from_batch)?;
         let record_max = match codec {
-            Codec::None => RecordSizeLimit(u64::MAX, RECORD_TOO_LARGE),
+            Compression::None => RecordSizeLimit(u64::MAX, RECORD_TOO_LARGE),
             _ => record_max,
         };
         Ok(DecompressingValidator {
@@ -366,10 +366,15 @@ mod tests {
     use millrace_records::build::{self, zigzag};
     use millrace_records::deflate::{Deflate, Levels};
 
-    const CODECS: [Codec; 4] = [Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd];
+    const CODECS: [Compression; 4] = [
+        Compression::Gzip,
+        Compression::Snappy,
+        Compression::Lz4,
+        Compression::Zstd,
+    ];
     const NOW: i64 = 1_700_000_000_000;
 
-    fn batch(codec: Codec, count: i32, body: &[u8]) -> (BatchHeader, Vec<u8>) {
+    fn batch(codec: Compression, count: i32, body: &[u8]) -> (BatchHeader, Vec<u8>) {
         let mut header = BatchHeader::parse(&build::batch(count, &[], NOW, None)).unwrap();
         header.set_codec(codec);
         let room = vec![0; BATCH_HEADER_BYTES];
@@ -437,7 +442,7 @@ mod tests {
                 body[at + from_end] ^= 1 << next(8);
             }
             let expected = framing::check(&body, sizes.len() as i32).ok();
-            for codec in [Codec::None, CODECS[round % 4]] {
+            for codec in [Compression::None, CODECS[round % 4]] {
                 let found = check(&config(), &batch(codec, sizes.len() as i32, &body));
                 assert_eq!(
                     found.clone().ok(),
@@ -467,7 +472,7 @@ mod tests {
                 "{codec:?}: {found:?}"
             );
         }
-        let (header, mut corrupt) = batch(Codec::Gzip, 2, &two);
+        let (header, mut corrupt) = batch(Compression::Gzip, 2, &two);
         *corrupt.last_mut().unwrap() ^= 1;
         let found = check(&config(), &(header, corrupt));
         assert!(
@@ -488,11 +493,11 @@ mod tests {
         };
         let value_bytes = BATCH_INFLATED_BYTES_MAX as i64;
         let room = vec![0; BATCH_HEADER_BYTES];
-        let mut deflate = Deflate::append_to(room, Codec::Zstd, Levels::default()).unwrap();
+        let mut deflate = Deflate::append_to(room, Compression::Zstd, Levels::default()).unwrap();
         deflate.write(&begun(value_bytes)).unwrap();
         let zeros = vec![0; 1 << 20];
         (0..=value_bytes >> 20).for_each(|_| deflate.write(&zeros).unwrap());
-        let (mut header, _) = batch(Codec::Zstd, 1, &[]);
+        let (mut header, _) = batch(Compression::Zstd, 1, &[]);
         let bomb = deflate.finish().unwrap();
         header.size = bomb.len();
         assert!(bomb.len() < 200_000, "{} bytes", bomb.len());

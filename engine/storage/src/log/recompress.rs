@@ -11,19 +11,19 @@ use millrace_meta::TopicConfig;
 use millrace_meta::config::CompressionType;
 use millrace_records::deflate::{self, Deflate, Levels};
 use millrace_records::framing::Summary;
-use millrace_records::{BatchHeader, Codec, build};
+use millrace_records::{BatchHeader, Compression, build};
 use millrace_types::limits::{BATCH_HEADER_BYTES, RECOMPRESS_STEP_BYTES};
 use std::io;
 
 /// The codec that a topic stores its batches with; None if it keeps the producer's.
-pub fn codec_of(config: &TopicConfig) -> Option<Codec> {
+pub fn codec_of(config: &TopicConfig) -> Option<Compression> {
     match config.compression_type {
         CompressionType::Producer => None,
-        CompressionType::Uncompressed => Some(Codec::None),
-        CompressionType::Gzip => Some(Codec::Gzip),
-        CompressionType::Snappy => Some(Codec::Snappy),
-        CompressionType::Lz4 => Some(Codec::Lz4),
-        CompressionType::Zstd => Some(Codec::Zstd),
+        CompressionType::Uncompressed => Some(Compression::None),
+        CompressionType::Gzip => Some(Compression::Gzip),
+        CompressionType::Snappy => Some(Compression::Snappy),
+        CompressionType::Lz4 => Some(Compression::Lz4),
+        CompressionType::Zstd => Some(Compression::Zstd),
     }
 }
 
@@ -36,22 +36,24 @@ fn levels(config: &TopicConfig) -> Levels {
 }
 
 /// Upper bound for the size of the new batch; the old one has `bytes` and codec `from`.
-pub fn output_max(config: &TopicConfig, from: Codec, bytes: usize) -> usize {
+pub fn output_max(config: &TopicConfig, from: Compression, bytes: usize) -> usize {
     match from {
         // Incompressible data grows by a sixth with snappy, and by less with the others.
-        Codec::None => bytes + bytes / 6 + 1024,
-        Codec::Gzip | Codec::Snappy | Codec::Lz4 | Codec::Zstd => config.max_message_bytes as usize,
+        Compression::None => bytes + bytes / 6 + 1024,
+        Compression::Gzip | Compression::Snappy | Compression::Lz4 | Compression::Zstd => {
+            config.max_message_bytes as usize
+        }
     }
 }
 
 /// Upper bound for the memory of the encoder, in bytes.
-pub fn encoder_memory_max(config: &TopicConfig, codec: Codec) -> usize {
+pub fn encoder_memory_max(config: &TopicConfig, codec: Compression) -> usize {
     deflate::memory_max(codec, levels(config))
 }
 
 pub struct Recompressor<'a> {
     deflate: Deflate,
-    codec: Codec,
+    codec: Compression,
     config: &'a TopicConfig,
     journal_max: usize,
 }
@@ -62,7 +64,7 @@ impl<'a> Recompressor<'a> {
     /// # Errors
     /// The codec rejects the topic's compression level.
     pub fn new(
-        codec: Codec,
+        codec: Compression,
         config: &'a TopicConfig,
         journal_max: usize,
     ) -> Result<Recompressor<'a>, PartitionError> {
@@ -119,18 +121,18 @@ mod tests {
     use millrace_records::inflate::inflate;
     use std::io::Read;
 
-    const CODECS: [Codec; 5] = [
-        Codec::None,
-        Codec::Gzip,
-        Codec::Snappy,
-        Codec::Lz4,
-        Codec::Zstd,
+    const CODECS: [Compression; 5] = [
+        Compression::None,
+        Compression::Gzip,
+        Compression::Snappy,
+        Compression::Lz4,
+        Compression::Zstd,
     ];
     const NOW: i64 = 1_700_000_000_000;
 
     fn recompress(
         batch: &[u8],
-        codec: Codec,
+        codec: Compression,
         config: &TopicConfig,
     ) -> Result<(BatchHeader, Bytes), PartitionError> {
         let header = BatchHeader::parse(batch).unwrap();
@@ -170,7 +172,7 @@ mod tests {
                 assert!(header.crc_matches(&batch));
                 assert_eq!(BatchHeader::parse(&batch).unwrap().codec(), Ok(to));
                 assert!(inflated(&header, &batch) == body, "{from:?} to {to:?}");
-                assert!(to == Codec::None || batch.len() < plain.len() / 5);
+                assert!(to == Compression::None || batch.len() < plain.len() / 5);
                 let same = BatchHeader {
                     attributes: old.attributes | to as i16,
                     size: batch.len(),
@@ -188,8 +190,8 @@ mod tests {
         let mut config = TopicConfig::clone(&TopicConfig::defaults());
         config.max_message_bytes = 100_000;
         let plain = build::batch(90, &build::records(90, 10_000), NOW, None);
-        let (_, small) = recompress(&plain, Codec::Zstd, &config).unwrap();
-        let refused = recompress(&small, Codec::None, &config);
+        let (_, small) = recompress(&plain, Compression::Zstd, &config).unwrap();
+        let refused = recompress(&small, Compression::None, &config);
         let Err(PartitionError::TooLarge { size, max, limit }) = refused else {
             panic!("{refused:?}");
         };

@@ -3,7 +3,7 @@
 //! An accepted batch has a complete header. The engine validates the CRC, the producer state and the records.
 
 use bytes::Bytes;
-use millrace_records::{Codec, LOG_OVERHEAD, at, claimed_codec};
+use millrace_records::{Compression, LOG_OVERHEAD, at, claimed_codec};
 use millrace_types::limits::BATCH_HEADER_BYTES;
 use millrace_wire::ErrorCode;
 
@@ -62,7 +62,7 @@ pub(super) fn single_batch(
             "the record batch is smaller than its header",
         ));
     }
-    if claimed_codec(&batch) == Codec::Zstd as u8 && version < ZSTD_VERSION_MIN {
+    if claimed_codec(&batch) == Compression::Zstd as u8 && version < ZSTD_VERSION_MIN {
         return Err((
             ErrorCode::UnsupportedCompressionType,
             "zstd requires version 7 or later of the produce request",

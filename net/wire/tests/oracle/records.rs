@@ -6,7 +6,7 @@ use kafka_protocol::records::{
     RecordBatchEncoder, RecordEncodeOptions, TimestampType,
 };
 use millrace_wire::batch::{Batch, BatchBuilder, BatchError, ControlKind, HEADER_BYTES};
-use millrace_wire::compress::{CompressError, Compression};
+use millrace_wire::compress::{CompressError, Compression, compress, decompress};
 use millrace_wire::record::{Header, Record};
 
 use crate::support::{Generate, Rng};
@@ -198,19 +198,13 @@ fn raw_snappy_is_read_too() {
         .compress_vec(&plain[HEADER_BYTES..])
         .expect("compresses");
     assert_eq!(
-        Compression::Snappy
-            .decompress(&raw, BYTES_MAX)
-            .expect("raw"),
+        decompress(Compression::Snappy, &raw, BYTES_MAX).expect("raw"),
         plain[HEADER_BYTES..]
     );
-    let framed = Compression::Snappy
-        .compress(&plain[HEADER_BYTES..])
-        .expect("compresses");
+    let framed = compress(Compression::Snappy, &plain[HEADER_BYTES..]).expect("compresses");
     assert_eq!(framed[..8], *b"\x82SNAPPY\0");
     assert_eq!(
-        Compression::Snappy
-            .decompress(&framed, BYTES_MAX)
-            .expect("framed"),
+        decompress(Compression::Snappy, &framed, BYTES_MAX).expect("framed"),
         plain[HEADER_BYTES..]
     );
 }
@@ -219,12 +213,12 @@ fn raw_snappy_is_read_too() {
 fn output_is_bounded() {
     let zeros = vec![0; 1_000_000];
     for compression in Compression::ALL {
-        let bytes = compression.compress(&zeros).expect("compresses");
+        let bytes = compress(compression, &zeros).expect("compresses");
         assert_eq!(
-            compression.decompress(&bytes, zeros.len()).expect("fits"),
+            decompress(compression, &bytes, zeros.len()).expect("fits"),
             zeros
         );
-        let result = compression.decompress(&bytes, zeros.len() - 1);
+        let result = decompress(compression, &bytes, zeros.len() - 1);
         assert!(
             matches!(result, Err(CompressError::TooLarge { .. })),
             "{compression:?}"
@@ -236,7 +230,7 @@ fn output_is_bounded() {
 fn a_lie_about_the_size_of_raw_snappy_is_damage() {
     // Claims a size of almost 4 GiB in 6 bytes.
     let lie = [0xff, 0xff, 0xff, 0xff, 0x0e, 0x00];
-    let result = Compression::Snappy.decompress(&lie, usize::MAX);
+    let result = decompress(Compression::Snappy, &lie, usize::MAX);
     assert!(
         matches!(result, Err(CompressError::Damaged { .. })),
         "{result:?}"

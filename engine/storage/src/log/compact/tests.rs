@@ -10,7 +10,7 @@ use hashbrown::HashMap;
 use millrace_meta::TopicConfig;
 use millrace_records::deflate::Deflate;
 use millrace_records::reader::Records;
-use millrace_records::{BatchHeader, Codec, stamp};
+use millrace_records::{BatchHeader, Compression, stamp};
 use millrace_records::{build, control};
 use millrace_rt::Mono;
 use millrace_rt::sim::{Sim, SimConfig};
@@ -18,19 +18,19 @@ use millrace_types::{LeaderEpoch, Offset, Producer, ProducerEpoch};
 
 const NOW: i64 = 1_000_000;
 const RETENTION: u64 = 500;
-const CODECS: [Codec; 5] = [
-    Codec::None,
-    Codec::Gzip,
-    Codec::Snappy,
-    Codec::Lz4,
-    Codec::Zstd,
+const CODECS: [Compression; 5] = [
+    Compression::None,
+    Compression::Gzip,
+    Compression::Snappy,
+    Compression::Lz4,
+    Compression::Zstd,
 ];
 
 /// A record in tests: offset delta, timestamp, key, value.
 type Rec = (i32, i64, &'static str, Option<&'static str>);
 
 /// Builds a batch at an offset. `of` is the producer ID and first sequence of an idempotent producer.
-fn batch(codec: Codec, base: Offset, records: &[Rec], of: Option<(i64, i32)>) -> Vec<u8> {
+fn batch(codec: Compression, base: Offset, records: &[Rec], of: Option<(i64, i32)>) -> Vec<u8> {
     let first = records[0].1;
     let mut body = Deflate::new(codec).unwrap();
     for (delta, time, key, value) in records {
@@ -204,9 +204,14 @@ fn last_record_of_each_key_keeps_its_offset_with_every_codec() {
 #[test]
 fn tombstone_is_retained_until_its_delete_horizon() {
     let log = [
-        batch(Codec::Zstd, Offset::ZERO, &[(0, 5, "a", Some("1"))], None),
         batch(
-            Codec::Zstd,
+            Compression::Zstd,
+            Offset::ZERO,
+            &[(0, 5, "a", Some("1"))],
+            None,
+        ),
+        batch(
+            Compression::Zstd,
             Offset(1),
             &[(0, 6, "a", None), (1, 8, "b", Some("2"))],
             None,
@@ -251,9 +256,24 @@ fn tombstone_is_retained_until_its_delete_horizon() {
 #[test]
 fn records_beyond_the_offset_map_are_retained() {
     let log = [
-        batch(Codec::None, Offset::ZERO, &[(0, 5, "a", Some("1"))], None),
-        batch(Codec::None, Offset(1), &[(0, 5, "a", Some("2"))], None),
-        batch(Codec::None, Offset(2), &[(0, 5, "a", Some("3"))], None),
+        batch(
+            Compression::None,
+            Offset::ZERO,
+            &[(0, 5, "a", Some("1"))],
+            None,
+        ),
+        batch(
+            Compression::None,
+            Offset(1),
+            &[(0, 5, "a", Some("2"))],
+            None,
+        ),
+        batch(
+            Compression::None,
+            Offset(2),
+            &[(0, 5, "a", Some("3"))],
+            None,
+        ),
     ];
     let given = Given {
         map_end: Some(Offset(2)),
@@ -267,18 +287,23 @@ fn records_beyond_the_offset_map_are_retained() {
 fn last_batch_of_a_producer_is_retained_empty() {
     let log = [
         batch(
-            Codec::Gzip,
+            Compression::Gzip,
             Offset::ZERO,
             &[(0, 5, "a", Some("1"))],
             Some((7, 0)),
         ),
         batch(
-            Codec::Gzip,
+            Compression::Gzip,
             Offset(1),
             &[(0, 9, "a", Some("2")), (1, 8, "a", Some("3"))],
             Some((7, 1)),
         ),
-        batch(Codec::Gzip, Offset(3), &[(0, 5, "a", Some("4"))], None),
+        batch(
+            Compression::Gzip,
+            Offset(3),
+            &[(0, 5, "a", Some("4"))],
+            None,
+        ),
     ];
     let last = LastRecord {
         data_offset: Some(Offset(2)),
@@ -309,7 +334,10 @@ fn last_batch_of_a_producer_is_retained_empty() {
         ),
         (7, 1, 2)
     );
-    assert_eq!((header.codec(), header.max_timestamp), (Ok(Codec::None), 9));
+    assert_eq!(
+        (header.codec(), header.max_timestamp),
+        (Ok(Compression::None), 9)
+    );
     assert_eq!(
         compact(std::slice::from_ref(&empty), given()).0,
         [BatchAction::Keep]
@@ -321,7 +349,7 @@ fn last_batch_of_a_producer_is_retained_empty() {
 fn aborted_records_are_removed_before_their_marker() {
     let of = |base, key, producer| {
         let b = batch(
-            Codec::None,
+            Compression::None,
             base,
             &[(0, 5, key, Some("1"))],
             Some((producer, 0)),
@@ -377,7 +405,7 @@ fn aborted_records_are_removed_before_their_marker() {
 fn aborted_records_do_not_supersede_earlier_ones() {
     let of = |base, producer| {
         let b = batch(
-            Codec::None,
+            Compression::None,
             base,
             &[(0, 5, "a", Some("1"))],
             Some((producer, 0)),
@@ -414,13 +442,23 @@ fn aborted_records_do_not_supersede_earlier_ones() {
 
 #[test]
 fn unparsable_batch_is_retained_unchanged() {
-    let mut bad = batch(Codec::Zstd, Offset::ZERO, &[(0, 5, "a", Some("1"))], None);
+    let mut bad = batch(
+        Compression::Zstd,
+        Offset::ZERO,
+        &[(0, 5, "a", Some("1"))],
+        None,
+    );
     bad[61..].fill(0xaa);
     let header = BatchHeader::parse(&bad).unwrap();
     let bad = build::with_header(&header, &bad[61..]);
     let log = [
         bad,
-        batch(Codec::None, Offset(1), &[(0, 5, "a", Some("2"))], None),
+        batch(
+            Compression::None,
+            Offset(1),
+            &[(0, 5, "a", Some("2"))],
+            None,
+        ),
     ];
     assert_eq!(
         compact(&log, Given::default()).0,
