@@ -52,11 +52,6 @@ pub use crate::shard::limits::{Limit, LimitInfo, LimitScope};
 pub use crate::shard::metrics::Counters;
 pub use crate::shard::overhead::{Charge, OverheadKind};
 
-/// The mapping of partitions to shards.
-pub mod owner {
-    pub use crate::shard::owner::{first_shard_for, shard_from_first, shard_of};
-}
-
 /// One shard's handle to the engine's services. Cheap to clone; not `Send`.
 #[derive(Clone)]
 pub struct Broker {

@@ -4,9 +4,10 @@
 //! sends it.
 
 use crate::config::ListenerConfig;
-use millrace_engine::api::{Redirect, owner};
+use millrace_engine::api::Redirect;
 use millrace_meta::{Broker, Image, PartitionMeta, Topic};
 use millrace_types::core_ids::{IDS_PER_NODE, node_of_core};
+use millrace_types::owner;
 use millrace_types::{PartitionId, TopicId};
 use millrace_wire::{ErrorCode, Str};
 use std::cell::Cell;

@@ -1,12 +1,12 @@
 //! Finds the data directory of each partition at startup. The file system is the only record of it.
 
 use super::start::StartError;
-use crate::shard::owner::shard_of;
 use millrace_meta::Image;
 use millrace_rt::fs::list_if_exists;
 use millrace_storage::data_dirs::{DataDirIndex, DataDirs};
 use millrace_storage::log::directory::{move_aside, partition_of, read_topic_id};
 use millrace_types::PartitionId;
+use millrace_types::owner::shard_of;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::PathBuf;

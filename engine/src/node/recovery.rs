@@ -8,7 +8,7 @@ use super::old_journal::{OldJournal, mark_corrupt_journal};
 use super::recovery_plan::RecoveryPlan;
 use crate::replica::Replica;
 use crate::services::partitions::{clock_now, partition_dir};
-use crate::shard::{Shard, owner};
+use crate::shard::Shard;
 use millrace_base::injected_bug::InjectedBug;
 use millrace_rt as rt;
 use millrace_storage::checkpoint::{Checkpoint, PartitionState};
@@ -22,6 +22,7 @@ use millrace_storage::log::restore::{
 use millrace_storage::log::stranded::StrandedFiles;
 use millrace_storage::log::truncate::TruncationReason;
 use millrace_storage::manifest::Manifest;
+use millrace_types::owner;
 use millrace_types::{JournalSequence, Offset, PartitionId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

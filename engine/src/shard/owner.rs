@@ -4,10 +4,9 @@ use super::Shard;
 use millrace_base::node_id::NodeId;
 use millrace_meta::{PartitionMeta, Topic};
 use millrace_types::PartitionId;
+use millrace_types::owner::shard_of;
 use std::future::Future;
 use std::rc::Rc;
-
-pub use millrace_types::owner::{first_shard_for, shard_from_first, shard_of};
 
 impl Shard {
     /// The shard that serves a partition.
@@ -81,6 +80,7 @@ impl Shard {
 mod tests {
     use super::*;
     use millrace_types::TopicId;
+    use millrace_types::owner::{first_shard_for, shard_from_first};
 
     #[test]
     fn mapping_is_stable_across_releases() {

@@ -7,16 +7,14 @@ use crate::injected_bugs::{known_seed, panics_with};
 use crate::node;
 use millrace_base::injected_bug::InjectedBug;
 use millrace_coord::txn::TXN_TOPIC;
-use millrace_coord::txn::types::{
-    EndTxn, InitProducer, Membership, Producer, TxnProducer, TxnState,
-};
+use millrace_coord::txn::types::{EndTxn, InitProducer, Membership, TxnProducer, TxnState};
 use millrace_engine::api::{Broker, EngineConfig};
 use millrace_engine::offline::inspect::Level;
 use millrace_records::{BatchHeader, build, framing};
 use millrace_rt as rt;
 use millrace_rt::sim::{CrashPolicy, Sim, SimConfig};
 use millrace_storage::requests::{Acks, AppendItem, FetchItem, FetchOptions};
-use millrace_types::{LeaderEpoch, Offset, PartitionId, TopicId};
+use millrace_types::{LeaderEpoch, Offset, PartitionId, Producer, TopicId};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;

@@ -9,8 +9,8 @@ use millrace_coord::GROUP_TOPIC;
 use millrace_coord::share::types::ShareHeartbeat;
 use millrace_coord::txn::TXN_TOPIC;
 use millrace_coord::txn::types::{
-    AddPartitions, EndTxn, InitProducer, Membership, Producer, TopicPartitions, TxnError,
-    TxnProducer, TxnState,
+    AddPartitions, EndTxn, InitProducer, Membership, TopicPartitions, TxnError, TxnProducer,
+    TxnState,
 };
 use millrace_coord::types::{
     CommitInTxn, CommitOffsets, CommittedOffset, FetchOffsets, GroupError, GroupMemberIdentity,
@@ -21,7 +21,7 @@ use millrace_records::{BatchHeader, build};
 use millrace_rt as rt;
 use millrace_rt::sim::{Between, CrashPolicy, Sim, SimConfig};
 use millrace_storage::requests::{FetchItem, FetchOptions, Fetched, OffsetSpec, TxnMarker};
-use millrace_types::{LeaderEpoch, Offset, PartitionId, ProducerEpoch, TopicId};
+use millrace_types::{LeaderEpoch, Offset, PartitionId, Producer, ProducerEpoch, TopicId};
 use std::collections::BTreeSet;
 use std::time::Duration;
 

@@ -1,8 +1,9 @@
 //! Audit entries for the console's changes and exports. Passwords and the content of records never reach the log.
 
 use super::caller::Caller;
-use millrace_http_server::audit::{self, Field, Outcome, Request};
+use millrace_http_server::audit::{self, Request};
 use millrace_http_server::error::{ApiResult, json_text};
+use millrace_net::audit::{Field, Outcome};
 use serde_json::Value;
 
 /// Logged before the first byte, so that an aborted download leaves an entry too. Search conditions may be personal data, and are left out.

@@ -2,7 +2,7 @@
 
 use crate::error::ApiError;
 use axum::http::StatusCode;
-pub use millrace_net::audit::{Entry, Field, Outcome};
+use millrace_net::audit::{Entry, Field, Outcome};
 use millrace_registry::Access;
 use std::net::IpAddr;
 

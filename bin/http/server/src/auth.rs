@@ -1,12 +1,13 @@
 //! Authenticates HTTP clients as the users of the Kafka listeners: by password, OAuth token or client certificate.
 
-use crate::audit::{self, Field, Outcome};
+use crate::audit;
 use crate::basic_auth::{self, VerifiedUser};
 use crate::error::{ApiError, ApiResult};
 use aws_lc_rs::digest::{SHA256, digest};
 use millrace_http_monitor::{Monitor, lock};
 use millrace_meta::access::users::Users;
 use millrace_net::ListenerConfig;
+use millrace_net::audit::{Field, Outcome};
 use millrace_rt::Class;
 use millrace_security::mechanism::Mechanism;
 use std::collections::HashMap;

@@ -2,12 +2,13 @@
 //!
 //! Passwords are verified off the control thread and are never logged.
 
-use crate::audit::{self, Outcome};
+use crate::audit;
 use axum::http::{HeaderMap, header};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use millrace_meta::access::users::Users;
 use millrace_meta::access::{ScramHash, Secret};
+use millrace_net::audit::Outcome;
 use millrace_security::scram::Claim;
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering};

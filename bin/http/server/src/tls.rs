@@ -1,8 +1,9 @@
 //! The TLS handshake of an HTTP connection.
 
-use crate::audit::{self, Field, Outcome};
+use crate::audit;
 use crate::auth::Client;
 use crate::listener::BoundedConnection;
+use millrace_net::audit::{Field, Outcome};
 use millrace_security::tls::TlsIdentity;
 use std::io;
 use std::net::IpAddr;

@@ -4,16 +4,16 @@
 
 use super::records::{TxnValue, decode_key, encode_key};
 use super::types::{
-    AddPartitions, DescribedTxn, InitProducer, ListedTxn, Producer, TopicPartitions, TxnError,
-    TxnProducer, TxnState, first_epoch_of,
+    AddPartitions, DescribedTxn, InitProducer, ListedTxn, TopicPartitions, TxnError, TxnProducer,
+    TxnState, first_epoch_of,
 };
 use crate::codec::RecordError;
 use crate::memory::CoordinatorBudget;
 use crate::step::CoordinatorLog;
 use crate::timers::Timers;
 use millrace_records::key_values::{KeyValue, parts};
-use millrace_types::ProducerEpoch;
 use millrace_types::limits::{GROUP_TEXT_BYTES_MAX, TXN_PARTITIONS_BYTES_MAX, TXN_PARTITIONS_MAX};
+use millrace_types::{Producer, ProducerEpoch};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 

@@ -6,8 +6,8 @@ use super::coordinator::{
     EPOCH_BUMP_VERSION, Txn, TxnCoordinator, TxnCtx, TxnStepResult, is_exhausted,
 };
 use super::records::TxnValue;
-use super::types::{EndTxn, Producer, TxnError, TxnState, first_epoch_of};
-use millrace_types::ProducerEpoch;
+use super::types::{EndTxn, TxnError, TxnState, first_epoch_of};
+use millrace_types::{Producer, ProducerEpoch};
 
 impl TxnCoordinator {
     /// EndTxn. Returns the producer for the next transaction, or [`Producer::NONE`] for versions that do not return it.

@@ -11,8 +11,8 @@ pub mod types;
 
 pub use coordinator::{PreparedTxn, TxnConfig, TxnCoordinator, TxnCtx, TxnStepResult};
 pub use types::{
-    AddPartitions, DescribedTxn, EndTxn, InitProducer, ListedTxn, Membership, Producer,
-    TopicPartitions, TxnError, TxnProducer, TxnState,
+    AddPartitions, DescribedTxn, EndTxn, InitProducer, ListedTxn, Membership, TopicPartitions,
+    TxnError, TxnProducer, TxnState,
 };
 
 /// The topic in which transaction coordinators store their state.

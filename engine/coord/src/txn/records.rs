@@ -2,13 +2,13 @@
 //!
 //! Malformed input is an error, never a panic. Lengths and counts are checked against the input before anything is allocated.
 
-use super::types::{Producer, TopicPartitions, TxnState, first_epoch_of};
+use super::types::{TopicPartitions, TxnState, first_epoch_of};
 use crate::codec::{
     RecordError, RecordReader, fixed, put_compact_i32s, put_compact_string, put_compact_structs,
     put_string, put_tagged_fields, put_uvarint,
 };
 use bytes::{BufMut, Bytes, BytesMut};
-use millrace_types::ProducerEpoch;
+use millrace_types::{Producer, ProducerEpoch};
 
 /// The only type of record in this topic.
 const TRANSACTION: i16 = 0;

@@ -2,11 +2,9 @@
 //!
 //! Times are in wall-clock milliseconds, and -1 means "none" where it does in Kafka.
 
-use millrace_types::ProducerEpoch;
+use millrace_types::{Producer, ProducerEpoch};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
-
-pub use millrace_types::Producer;
 
 /// Why a transaction coordinator rejects a request. The request handlers map each variant to a Kafka error code.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error, Serialize, Deserialize)]

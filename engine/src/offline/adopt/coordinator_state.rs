@@ -8,15 +8,15 @@ use millrace_coord::classic::records::GroupValue;
 use millrace_coord::codec::{RecordError, RecordReader};
 use millrace_coord::records::{OffsetValue, RecordKey};
 use millrace_coord::share::records::{ShareKey, ShareStateRecord};
+use millrace_coord::txn::TxnState;
 use millrace_coord::txn::records::{TxnValue, decode_key};
-use millrace_coord::txn::{Producer, TxnState};
 use millrace_records::BatchHeader;
 use millrace_records::control::outcome;
 use millrace_records::key_values::{self, KeyValue};
 use millrace_rt::{self as rt, File, OpenOptions};
 use millrace_storage::log::index::segment_stem;
 use millrace_types::limits::{BATCH_HEADER_BYTES, IO_BYTES_MAX};
-use millrace_types::{Offset, ProducerEpoch};
+use millrace_types::{Offset, Producer, ProducerEpoch};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 

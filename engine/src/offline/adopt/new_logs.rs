@@ -3,14 +3,14 @@
 
 use super::coordinator_state::{CoordinatorState, is_open};
 use millrace_coord::share::SHARE_TOPIC;
+use millrace_coord::txn::TXN_TOPIC;
 use millrace_coord::txn::records::encode_key;
-use millrace_coord::txn::{Producer, TXN_TOPIC};
 use millrace_coord::{GROUP_TOPIC, partition_of};
 use millrace_records::key_values::{KeyValue, build, build_of_transaction, parts};
 use millrace_records::stamp;
 use millrace_rt as rt;
 use millrace_storage::log::index::segment_stem;
-use millrace_types::{LeaderEpoch, Offset};
+use millrace_types::{LeaderEpoch, Offset, Producer};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::Path;

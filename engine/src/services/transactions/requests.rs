@@ -7,13 +7,13 @@ use super::{Transactions, TxnHost};
 use crate::shard::Shard;
 use millrace_base::error::PartitionError;
 use millrace_coord::txn::{
-    AddPartitions, DescribedTxn, EndTxn, InitProducer, ListedTxn, Membership, Producer,
-    TopicPartitions, TxnCoordinator, TxnCtx, TxnError, TxnProducer, TxnStepResult,
+    AddPartitions, DescribedTxn, EndTxn, InitProducer, ListedTxn, Membership, TopicPartitions,
+    TxnCoordinator, TxnCtx, TxnError, TxnProducer, TxnStepResult,
 };
 use millrace_coord::{CommitInTxn, GroupCoordinator, GroupCtx, GroupError, OffsetToCommit};
 use millrace_rt as rt;
 use millrace_storage::log::transactions::TxnMembership;
-use millrace_types::PartitionId;
+use millrace_types::{PartitionId, Producer};
 use std::collections::BTreeSet;
 use std::future::Future;
 use std::rc::Rc;

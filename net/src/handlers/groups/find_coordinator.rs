@@ -262,7 +262,7 @@ mod tests {
         let mut seen = std::collections::BTreeSet::new();
         for (key, found) in keys.iter().zip(found) {
             let partition = PartitionId::new(topic.id, partition_of(key, 50));
-            let core = millrace_engine::api::owner::shard_of(partition, 3) as i32;
+            let core = millrace_types::owner::shard_of(partition, 3) as i32;
             let broker = (found.node_id, &*found.host, found.port);
             assert_eq!(broker, (1000 + core, "here", 9093 + core), "{key:?}");
             seen.insert(core);

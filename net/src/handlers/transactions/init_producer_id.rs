@@ -5,10 +5,10 @@ use crate::client_context::ClientContext;
 use crate::errors;
 use crate::handlers::common::response::impl_has_error;
 use crate::service::Service;
-use millrace_coord::txn::types::{InitProducer, Producer};
+use millrace_coord::txn::types::InitProducer;
 use millrace_meta::MetaError;
 use millrace_meta::access::Operation;
-use millrace_types::ProducerEpoch;
+use millrace_types::{Producer, ProducerEpoch};
 use millrace_wire::ErrorCode;
 use millrace_wire::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
 

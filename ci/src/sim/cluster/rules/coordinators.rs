@@ -52,7 +52,7 @@ fn shard_reaches_all_coordinators_of_a_node_over_one_connection() {
             for n in 0..200 {
                 let of = TxnProducer {
                     transactional_id: format!("unknown-{n}"),
-                    producer: millrace_coord::txn::types::Producer {
+                    producer: millrace_types::Producer {
                         id: n,
                         epoch: ProducerEpoch::FIRST,
                     },

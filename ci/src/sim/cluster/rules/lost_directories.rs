@@ -4,9 +4,9 @@ use super::scenario::*;
 use crate::sim::cluster::client::{Client, TOPIC};
 use crate::sim::cluster::nodes::{Cluster, NODES, machine};
 use crate::sim::corruption::snapshot_files;
-use millrace_engine::api::owner;
 use millrace_rt::sim::{CrashPolicy, SimDisk};
 use millrace_types::PartitionId;
+use millrace_types::owner;
 use std::path::Path;
 
 const SECOND: &str = "/disk2";

@@ -7,7 +7,7 @@ use super::*;
 use crate::CoordinatorBudget;
 use crate::testing::TestLog;
 use millrace_records::key_values::KeyValue;
-use millrace_types::ProducerEpoch;
+use millrace_types::{Producer, ProducerEpoch};
 use std::collections::BTreeSet;
 
 /// A coordinator with a clock and producer ids of its own.
