@@ -5,7 +5,7 @@
 use crate::replica::Traffic;
 use crate::services::coordinators::CoordinatorMachine;
 use crate::services::partitions::{self, RecordVisitor, ScanProgress};
-use crate::services::remote::Rpc;
+use crate::services::remote::{Rpc, RpcError};
 use crate::services::replication::cannot_serve;
 use crate::shard::Shard;
 use millrace_base::error::PartitionError;
@@ -85,11 +85,12 @@ impl Monitoring {
         state.relay_handler.replace(handler);
     }
 
-    /// Sends a request to a node's relay handler. `None` if the node does not respond within ten seconds, or has no handler.
-    pub async fn relay(&self, node: NodeId, request: String) -> Option<String> {
-        let response = self.shard.remote().call_node(node, Relay(request)).await;
-        // `Remote` has logged the error.
-        response.unwrap_or(None)
+    /// Sends a request to a node's relay handler. `None` if the node has no handler, or the handler no response.
+    ///
+    /// # Errors
+    /// The request failed, for example because the node did not respond within ten seconds.
+    pub async fn relay(&self, node: NodeId, request: String) -> Result<Option<String>, RpcError> {
+        self.shard.remote().call_node(node, Relay(request)).await
     }
 
     /// Visits the records in `range` that are below the high watermark, without transaction markers. Stops after the batch that

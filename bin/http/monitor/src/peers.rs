@@ -91,11 +91,15 @@ impl Monitor {
                     || (engine.is_isolated()
                         && engine.metadata.unreachable_members().contains(&node))
                 {
-                    return Err("is offline");
+                    return Err("is offline".to_owned());
                 }
                 let response =
                     rt::timeout(Q::TIMEOUT, engine.monitoring.relay(NodeId(node), text)).await;
-                response.flatten().ok_or("does not respond")
+                match response {
+                    Some(Ok(Some(text))) => Ok(text),
+                    Some(Err(error)) => Err(format!("does not respond: {error}")),
+                    Some(Ok(None)) | None => Err("does not respond".to_owned()),
+                }
             });
         let text = relayed
             .await?
