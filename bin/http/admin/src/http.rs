@@ -364,15 +364,11 @@ async fn health(Shared(state): Shared<Arc<ControlState>>) -> Response {
     // restarts or avoids it for this makes it no better.
     // Likewise, a node with a failed disk serves the replicas on its other disks, and may not start again without that disk.
     let serves_other_disks = status == "degraded" && all_respond;
-    let code = if serves_other_disks
+    let is_ok = serves_other_disks
         || matches!(
             status,
             "ok" | ISOLATED | REMOVED | "disk full" | "short of resources"
-        ) {
-        StatusCode::OK
-    } else {
-        StatusCode::SERVICE_UNAVAILABLE
-    };
+        );
     let body = Health {
         status,
         version: millrace_common::version::RELEASE,
@@ -388,8 +384,7 @@ async fn health(Shared(state): Shared<Arc<ControlState>>) -> Response {
         tiered_storage,
         mirroring,
     };
-    let text = serde_json::to_string(&body).expect("plain fields have a JSON form");
-    (code, [(header::CONTENT_TYPE, "application/json")], text).into_response()
+    probes::respond(is_ok, &body)
 }
 
 async fn scrape(

@@ -198,6 +198,7 @@ pub fn start(listener: TcpListener, security: Security) -> Result<Control, Failu
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::metrics::SampleValue::{Counter, Gauge, Histogram};
     use millrace_engine::api::{DataDirStatus, Limit};
     use millrace_http_monitor::Monitor;
     use millrace_meta::access::users::Keys;
@@ -227,45 +228,35 @@ mod tests {
         fn request_metrics(&self, shard: usize) -> MetricsFuture {
             let answer = (self.dead != Some(shard)).then(|| {
                 vec![
-                    Sample::gauge(
-                        &metrics::DISK_FULL,
-                        f64::from(u8::from(self.full == Some(shard))),
-                    ),
-                    Sample::labeled_gauge(
-                        &metrics::LACKS,
+                    metrics::DISK_FULL.sample(Gauge(f64::from(u8::from(self.full == Some(shard))))),
+                    metrics::LACKS.labeled(
                         "file descriptors",
-                        f64::from(u8::from(self.short == Some(shard))),
+                        Gauge(f64::from(u8::from(self.short == Some(shard)))),
                     ),
-                    Sample::gauge(&metrics::DISK_FREE, 1000.0 - shard as f64),
-                    Sample::counter(&metrics::JOURNAL_COMMITS, 7),
-                    Sample::labeled_counter(&metrics::REQUESTS, "Produce", 3),
-                    Sample::labeled_histogram(
-                        &metrics::REQUEST_SECONDS,
+                    metrics::DISK_FREE.sample(Gauge(1000.0 - shard as f64)),
+                    metrics::JOURNAL_COMMITS.sample(Counter(7)),
+                    metrics::REQUESTS.labeled("Produce", Counter(3)),
+                    metrics::REQUEST_SECONDS.labeled(
                         "Produce",
-                        metrics::HistogramData {
+                        Histogram(metrics::HistogramData {
                             sum: 0.5,
                             count: 3,
                             buckets: vec![(0.1, 2), (f64::INFINITY, 1)],
-                        },
+                        }),
                     ),
                 ]
             });
             Box::pin(async move { answer })
         }
         fn shared_metrics(&self) -> Vec<Vec<Sample>> {
-            let mut shards = vec![vec![Sample::gauge(&metrics::CONNECTIONS, 5.0)]; 2];
+            let mut shards = vec![vec![metrics::CONNECTIONS.sample(Gauge(5.0))]; 2];
             if let Some(shard) = self.full {
-                shards[shard].push(Sample::labeled_gauge(
-                    &metrics::DATA_DIR_FULL,
-                    "/disk2",
-                    1.0,
-                ));
+                shards[shard].push(metrics::DATA_DIR_FULL.labeled("/disk2", Gauge(1.0)));
             }
-            let reached =
-                |limit: Limit| Sample::labeled_gauge(&metrics::LIMIT_REACHED, limit.name(), 1.0);
+            let reached = |limit: Limit| metrics::LIMIT_REACHED.labeled(limit.name(), Gauge(1.0));
             shards[1].extend(self.limit.map(reached));
             for (samples, ratio) in shards.iter_mut().zip(&self.overhead_usage) {
-                let usage = Sample::labeled_gauge(&metrics::LIMIT_USAGE, "overhead", *ratio);
+                let usage = metrics::LIMIT_USAGE.labeled("overhead", Gauge(*ratio));
                 samples.push(usage.with_detail((*ratio >= 0.8).then(|| "act".to_owned())));
             }
             shards[0].extend(readings::data_dir_samples(&self.data_dirs));

@@ -173,7 +173,7 @@ pub struct HistogramData {
 }
 
 #[derive(Clone, Debug)]
-enum SampleValue {
+pub enum SampleValue {
     Counter(u64),
     Gauge(f64),
     Histogram(HistogramData),
@@ -187,6 +187,16 @@ pub struct Sample {
     reading: SampleValue,
     /// Explains the value in `/health`. Not part of the metrics.
     detail: Option<String>,
+}
+
+impl MetricFamily {
+    pub fn sample(&'static self, value: SampleValue) -> Sample {
+        Sample::new(self, None, value)
+    }
+
+    pub fn labeled(&'static self, label: impl Into<String>, value: SampleValue) -> Sample {
+        Sample::new(self, Some(label.into()), value)
+    }
 }
 
 impl Sample {
@@ -207,42 +217,6 @@ impl Sample {
             reading,
             detail: None,
         }
-    }
-
-    pub fn counter(family: &'static MetricFamily, count: u64) -> Sample {
-        Sample::new(family, None, SampleValue::Counter(count))
-    }
-
-    pub fn labeled_counter(
-        family: &'static MetricFamily,
-        label: impl Into<String>,
-        count: u64,
-    ) -> Sample {
-        Sample::new(family, Some(label.into()), SampleValue::Counter(count))
-    }
-
-    pub fn gauge(family: &'static MetricFamily, level: f64) -> Sample {
-        Sample::new(family, None, SampleValue::Gauge(level))
-    }
-
-    pub fn labeled_gauge(
-        family: &'static MetricFamily,
-        label: impl Into<String>,
-        level: f64,
-    ) -> Sample {
-        Sample::new(family, Some(label.into()), SampleValue::Gauge(level))
-    }
-
-    pub fn histogram(family: &'static MetricFamily, spread: HistogramData) -> Sample {
-        Sample::new(family, None, SampleValue::Histogram(spread))
-    }
-
-    pub fn labeled_histogram(
-        family: &'static MetricFamily,
-        label: impl Into<String>,
-        spread: HistogramData,
-    ) -> Sample {
-        Sample::new(family, Some(label.into()), SampleValue::Histogram(spread))
     }
 
     /// Whether this is a gauge of the family, and not zero.

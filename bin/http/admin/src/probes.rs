@@ -8,6 +8,7 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use millrace_engine::api::{EngineHandle, Readiness};
 use millrace_http_server::auth::Client;
+use millrace_http_server::error::json_text;
 use millrace_meta::access::{Operation, Requester, Resource};
 use millrace_meta::stop_check::StopVerdict;
 use std::sync::Arc;
@@ -18,18 +19,14 @@ const ENGINE_TIMEOUT: Duration = Duration::from_secs(5);
 
 const REDACTED: &str = "reading this text needs Describe on all topics";
 
-fn respond(is_ok: bool, body: &serde_json::Value) -> Response {
+pub(super) fn respond(is_ok: bool, body: &impl serde::Serialize) -> Response {
     let code = if is_ok {
         StatusCode::OK
     } else {
         StatusCode::SERVICE_UNAVAILABLE
     };
-    (
-        code,
-        [(header::CONTENT_TYPE, "application/json")],
-        body.to_string(),
-    )
-        .into_response()
+    let headers = [(header::CONTENT_TYPE, "application/json")];
+    (code, headers, json_text(body)).into_response()
 }
 
 /// `None` while the node is starting or stopping, or if it does not respond.

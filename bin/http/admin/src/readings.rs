@@ -2,6 +2,7 @@
 //!
 //! Histogram bucket bounds are fixed for the life of the process, as scrapers require.
 
+use super::metrics::SampleValue::{self, Counter, Gauge};
 use super::metrics::{self, HistogramData, MetricFamily, Sample};
 use hdrhistogram::Histogram;
 use millrace_engine::api::{DataDirStatus, LimitScope, LimitStatus, ShardMetrics};
@@ -88,36 +89,20 @@ fn others(all: &HistogramData, parts: [&HistogramData; 2]) -> HistogramData {
 pub fn net_samples(snapshot: &ShardSnapshot) -> Vec<Sample> {
     let mut samples = Vec::new();
     for api in &snapshot.requests {
-        samples.push(Sample::labeled_counter(
-            &metrics::REQUESTS,
-            api.key,
-            api.requests,
-        ));
-        samples.push(Sample::labeled_counter(
-            &metrics::REQUEST_ERRORS,
-            api.key,
-            api.errors,
-        ));
+        samples.push(metrics::REQUESTS.labeled(api.key, Counter(api.requests)));
+        samples.push(metrics::REQUEST_ERRORS.labeled(api.key, Counter(api.errors)));
     }
     for (api, count) in &snapshot.crossed {
-        samples.push(Sample::labeled_counter(
-            &metrics::REQUESTS_CROSSED,
-            *api,
-            *count,
-        ));
+        samples.push(metrics::REQUESTS_CROSSED.labeled(*api, Counter(*count)));
     }
     let produce = seconds_from_us(&snapshot.produce_latency_us);
     let fetch = seconds_from_us(&snapshot.fetch_latency_us);
     let other = others(&seconds_from_us(&snapshot.latency_us), [&produce, &fetch]);
     for (api, spread) in [("Produce", produce), ("Fetch", fetch), ("other", other)] {
-        samples.push(Sample::labeled_histogram(
-            &metrics::REQUEST_SECONDS,
-            api,
-            spread,
-        ));
+        samples.push(metrics::REQUEST_SECONDS.labeled(api, SampleValue::Histogram(spread)));
     }
     let fetch_read = seconds_from_us(&snapshot.fetch_read_us);
-    samples.push(Sample::histogram(&metrics::FETCH_READ_SECONDS, fetch_read));
+    samples.push(metrics::FETCH_READ_SECONDS.sample(SampleValue::Histogram(fetch_read)));
     let counts: [(&'static MetricFamily, u64); 8] = [
         (
             &metrics::AUTHENTICATION_FAILURES,
@@ -137,16 +122,10 @@ pub fn net_samples(snapshot: &ShardSnapshot) -> Vec<Sample> {
             snapshot.connections_closed_in_error,
         ),
     ];
-    samples.extend(counts.map(|(family, count)| Sample::counter(family, count)));
+    samples.extend(counts.map(|(family, count)| family.sample(Counter(count))));
     let held_back = u8::from(snapshot.holds_connections_back);
-    samples.push(Sample::gauge(
-        &metrics::CONNECTIONS,
-        snapshot.connections as f64,
-    ));
-    samples.push(Sample::gauge(
-        &metrics::CONNECTIONS_HELD_BACK,
-        f64::from(held_back),
-    ));
+    samples.push(metrics::CONNECTIONS.sample(Gauge(snapshot.connections as f64)));
+    samples.push(metrics::CONNECTIONS_HELD_BACK.sample(Gauge(f64::from(held_back))));
     samples
 }
 
@@ -158,11 +137,11 @@ fn path_label(path: &Path) -> String {
 /// The state of a node's data directories.
 pub fn data_dir_samples(dirs: &[DataDirStatus]) -> Vec<Sample> {
     let offline = dirs.iter().filter(|dir| dir.failure.is_some()).count();
-    let mut samples = vec![Sample::gauge(&metrics::DATA_DIRS_OFFLINE, offline as f64)];
+    let mut samples = vec![metrics::DATA_DIRS_OFFLINE.sample(Gauge(offline as f64))];
     for dir in dirs {
         let path = path_label(&dir.path);
         let gauge = |family: &'static MetricFamily, level: u64| {
-            Sample::labeled_gauge(family, path.as_str(), level as f64)
+            family.labeled(path.as_str(), Gauge(level as f64))
         };
         let online = gauge(&metrics::DATA_DIR_ONLINE, u64::from(dir.failure.is_none()));
         samples.push(online.with_detail(dir.failure.clone()));
@@ -176,7 +155,7 @@ pub fn data_dir_samples(dirs: &[DataDirStatus]) -> Vec<Sample> {
 
 /// Counts whole seconds.
 pub fn disk_saturation_sample(saturated: std::time::Duration) -> Sample {
-    Sample::counter(&metrics::DISK_SATURATED_SECONDS, saturated.as_secs())
+    metrics::DISK_SATURATED_SECONDS.sample(Counter(saturated.as_secs()))
 }
 
 /// What the engine counted on one shard.
@@ -229,38 +208,27 @@ pub fn engine_samples(shard: &ShardMetrics) -> Vec<Sample> {
         (&metrics::SEGMENT_POOL_BYTES, shard.segment_pool_bytes),
     ];
     let mut samples = vec![
-        Sample::histogram(
-            &metrics::JOURNAL_COMMIT_BYTES,
-            bytes(&shard.journal.commit_bytes),
-        ),
-        Sample::histogram(
-            &metrics::FLUSH_SECONDS,
-            seconds_from_ns(&shard.journal.flush_ns),
-        ),
-        Sample::counter(&metrics::CROSS_SHARD_CALLS, shard.cross_shard_calls),
-        Sample::counter(&metrics::SCRUBBED_BYTES, shard.counters.scrubbed_bytes),
-        Sample::counter(
-            &metrics::SCRUB_DAMAGED_BLOCKS,
-            shard.counters.scrub_damaged_blocks,
-        ),
-        Sample::counter(&metrics::STALLS, shard.counters.stalls),
+        metrics::JOURNAL_COMMIT_BYTES
+            .sample(SampleValue::Histogram(bytes(&shard.journal.commit_bytes))),
+        metrics::FLUSH_SECONDS.sample(SampleValue::Histogram(seconds_from_ns(
+            &shard.journal.flush_ns,
+        ))),
+        metrics::CROSS_SHARD_CALLS.sample(Counter(shard.cross_shard_calls)),
+        metrics::SCRUBBED_BYTES.sample(Counter(shard.counters.scrubbed_bytes)),
+        metrics::SCRUB_DAMAGED_BLOCKS.sample(Counter(shard.counters.scrub_damaged_blocks)),
+        metrics::STALLS.sample(Counter(shard.counters.stalls)),
     ];
-    samples.push(Sample::gauge(
-        &metrics::REPLICAS_OFFLINE,
-        shard.offline_replicas as f64,
-    ));
+    samples.push(metrics::REPLICAS_OFFLINE.sample(Gauge(shard.offline_replicas as f64)));
     if shard.shard == 0 {
         samples.extend([
-            Sample::counter(&metrics::LEADER_ELECTIONS, shard.counters.leader_elections),
-            Sample::counter(
-                &metrics::UNCLEAN_LEADER_ELECTIONS,
-                shard.counters.unclean_leader_elections,
-            ),
+            metrics::LEADER_ELECTIONS.sample(Counter(shard.counters.leader_elections)),
+            metrics::UNCLEAN_LEADER_ELECTIONS
+                .sample(Counter(shard.counters.unclean_leader_elections)),
         ]);
         samples.extend(data_dir_samples(&shard.data_dirs));
         for dir in &shard.lost_data_dirs {
             let path = path_label(dir);
-            samples.push(Sample::labeled_gauge(&metrics::DATA_DIR_LOST, path, 1.0));
+            samples.push(metrics::DATA_DIR_LOST.labeled(path, Gauge(1.0)));
         }
     }
     let replication = &shard.replication;
@@ -284,17 +252,16 @@ pub fn engine_samples(shard: &ShardMetrics) -> Vec<Sample> {
         (&metrics::COORDINATOR_BYTES, shard.coordinator_bytes),
         (&metrics::COORDINATOR_BYTES_MAX, shard.coordinator_bytes_max),
     ];
-    samples.extend(of_clients.map(|(family, bytes)| Sample::gauge(family, bytes as f64)));
+    samples.extend(of_clients.map(|(family, bytes)| family.sample(Gauge(bytes as f64))));
     samples.extend(shard.small_commits.map(|(method, commits)| {
-        Sample::labeled_counter(&metrics::JOURNAL_SMALL_COMMITS, method.to_string(), commits)
+        metrics::JOURNAL_SMALL_COMMITS.labeled(method.to_string(), Counter(commits))
     }));
     for (kind, bytes) in &shard.overhead_bytes {
-        let family = &metrics::OVERHEAD_BYTES;
-        samples.push(Sample::labeled_gauge(family, kind.name(), *bytes as f64));
+        samples.push(metrics::OVERHEAD_BYTES.labeled(kind.name(), Gauge(*bytes as f64)));
     }
     for dir in &shard.full_data_dirs {
         let path = path_label(dir);
-        samples.push(Sample::labeled_gauge(&metrics::DATA_DIR_FULL, path, 1.0));
+        samples.push(metrics::DATA_DIR_FULL.labeled(path, Gauge(1.0)));
     }
     // Only shard 0 measures the cluster's limits.
     let is_own = |status: &&LimitStatus| {
@@ -302,33 +269,27 @@ pub fn engine_samples(shard: &ShardMetrics) -> Vec<Sample> {
     };
     for status in shard.limits.iter().filter(is_own) {
         let (name, is_recent) = (status.limit.name(), u8::from(status.is_recent));
-        samples.push(Sample::labeled_counter(
-            &metrics::LIMIT_HITS,
-            name,
-            status.hits,
-        ));
-        samples.push(Sample::labeled_gauge(
-            &metrics::LIMIT_REACHED,
-            name,
-            is_recent.into(),
-        ));
+        samples.push(metrics::LIMIT_HITS.labeled(name, Counter(status.hits)));
+        samples.push(metrics::LIMIT_REACHED.labeled(name, Gauge(is_recent.into())));
         if let Some(usage) = status.usage {
             let ratio = usage.used as f64 / usage.max as f64;
             let advice = usage
                 .is_near()
                 .then(|| status.limit.info().advice.to_owned());
             samples.extend([
-                Sample::labeled_gauge(&metrics::LIMIT_USAGE, name, ratio).with_detail(advice),
-                Sample::labeled_gauge(&metrics::LIMIT_MAX, name, usage.max as f64),
+                metrics::LIMIT_USAGE
+                    .labeled(name, Gauge(ratio))
+                    .with_detail(advice),
+                metrics::LIMIT_MAX.labeled(name, Gauge(usage.max as f64)),
             ]);
         }
     }
     let levels = levels.into_iter().chain(of_cluster);
-    samples.extend(counts.map(|(family, count)| Sample::counter(family, count)));
-    samples.extend(levels.map(|(family, level)| Sample::gauge(family, level as f64)));
+    samples.extend(counts.map(|(family, count)| family.sample(Counter(count))));
+    samples.extend(levels.map(|(family, level)| family.sample(Gauge(level as f64))));
     samples.extend(ResourceShortage::ALL.map(|lack| {
         let lacks = u8::from(shard.lacks.contains(&lack));
-        Sample::labeled_gauge(&metrics::LACKS, lack.name(), f64::from(lacks))
+        metrics::LACKS.labeled(lack.name(), Gauge(f64::from(lacks)))
     }));
     samples
 }
