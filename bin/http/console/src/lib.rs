@@ -33,7 +33,6 @@ mod user_changes;
 
 use axum::body::Body;
 use axum::extract::Request;
-use axum::http::request::Parts;
 use axum::http::{HeaderMap, Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
@@ -195,33 +194,22 @@ impl Api {
         }
         let identity = self.sessions.identify(headers, &image, address).await?;
         let caller = Caller::new(self.clone(), image, identity, address)?;
-        if [Method::GET, Method::HEAD].contains(&request.method) {
-            let (access, path) = (
-                caller.access(),
-                Vec::from_iter(path.iter().map(String::as_str)),
-            );
-            let audited = Audited {
-                access: &access,
-                method: "GET",
-                path: &path,
-            };
-            return read(caller, headers, &path, params)
-                .await
-                .inspect_err(|error| audited.log_denial(error));
+        let is_read = [Method::GET, Method::HEAD].contains(&request.method);
+        let segments = Vec::from_iter(path.iter().map(String::as_str));
+        let access = caller.access();
+        let method = request.method.as_str();
+        let audited = Audited {
+            access: &access,
+            method: if is_read { "GET" } else { method },
+            path: &segments,
+        };
+        if is_read {
+            let outcome = read(caller, headers, &segments, params).await;
+            return outcome.inspect_err(|error| audited.log_denial(error));
         }
-        if let Err(error) = self.sessions.check_csrf(&caller.identity, headers) {
-            let (access, path) = (
-                &caller.access(),
-                &Vec::from_iter(path.iter().map(String::as_str)),
-            );
-            Audited {
-                access,
-                method: request.method.as_str(),
-                path,
-            }
-            .log_denial(&error);
-            return Err(error);
-        }
+        self.sessions
+            .check_csrf(&caller.identity, headers)
+            .inspect_err(|error| audited.log_denial(error))?;
         let is_dry_run = params.flag("dry_run")?;
         params.finish()?;
         if request.method == Method::DELETE && path == ["session"] && !is_dry_run {
@@ -230,13 +218,7 @@ impl Api {
         let permit = self.admit().await;
         let body = read_body(body, BODY_BYTES_MAX).await?;
         if is_dry_run {
-            let path = Vec::from_iter(path.iter().map(String::as_str));
-            let audited = Audited {
-                access: &caller.access(),
-                method: request.method.as_str(),
-                path: &path,
-            };
-            let outcome = dry_run(caller, &request.method, &path, &body).await;
+            let outcome = dry_run(caller, &request.method, &segments, &body).await;
             return outcome
                 .map(respond)
                 .inspect_err(|error| audited.log_denial(error));
@@ -244,13 +226,15 @@ impl Api {
         // Detached, so that a client that disconnects neither interrupts the change nor escapes the log.
         let changing = tokio::spawn(async move {
             let _permit = permit;
-            audited_change(
-                caller,
-                &request,
-                &Vec::from_iter(path.iter().map(String::as_str)),
-                &body,
-            )
-            .await
+            let path = &Vec::from_iter(path.iter().map(String::as_str));
+            let outcome = change(caller, &request.method, path, &body).await;
+            let audited = Audited {
+                access: &access,
+                method: request.method.as_str(),
+                path,
+            };
+            audit::log_change(&audited, &body, &outcome);
+            outcome.map(respond)
         });
         changing
             .await
@@ -336,21 +320,6 @@ async fn read(caller: Caller, headers: &HeaderMap, path: &[&str], params: Params
             }
         }
     }
-}
-
-async fn audited_change(caller: Caller, request: &Parts, path: &[&str], body: &[u8]) -> ApiResult {
-    let (access, method) = (&caller.access(), request.method.as_str());
-    let outcome = change(caller, &request.method, path, body).await;
-    audit::log_change(
-        &Audited {
-            access,
-            method,
-            path,
-        },
-        body,
-        &outcome,
-    );
-    outcome.map(respond)
 }
 
 fn check_writable(caller: &Caller) -> ApiResult<()> {
