@@ -1,6 +1,6 @@
 //! `millrace check`: prints the host checks of `serve` and disk measurements. Fails exactly when `serve` would not start.
 
-use millrace_common::command::output::{Output, json_lines};
+use millrace_common::command::output::{Output, print_as};
 use millrace_common::config::{Config, Settings, TierConfig, TierLocation};
 use millrace_common::failure::Failure;
 use millrace_common::host::{Finding, Severity, disk, ports};
@@ -73,11 +73,8 @@ pub fn run(args: Args, broker: &crate::Broker) -> Result<(), Failure> {
             }
         }
     }
-    if args.output.json {
-        json_lines(&mut std::io::stdout(), rows.iter().map(object)).map_err(Failure::output)?;
-    } else {
-        print(&rows).map_err(Failure::output)?;
-    }
+    let objects = rows.iter().map(object);
+    print_as(args.output.json, objects, |out| print(&rows, out))?;
     let stops = rows
         .iter()
         .filter(|row| row.severity == Severity::Fatal)
@@ -236,9 +233,8 @@ fn object(row: &Finding) -> serde_json::Value {
     json!({"item": row.item, "status": status, "value": row.value, "advice": advice})
 }
 
-fn print(rows: &[Finding]) -> std::io::Result<()> {
+fn print(rows: &[Finding], out: &mut impl Write) -> std::io::Result<()> {
     let width = rows.iter().map(|row| row.item.len()).max().unwrap_or(0);
-    let mut out = std::io::stdout().lock();
     for row in rows {
         let mark = match row.severity {
             Severity::Fine => "ok  ",
@@ -250,5 +246,5 @@ fn print(rows: &[Finding]) -> std::io::Result<()> {
             writeln!(out, "      {:width$}  -> {}", "", row.advice)?;
         }
     }
-    out.flush()
+    Ok(())
 }

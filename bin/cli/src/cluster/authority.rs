@@ -2,7 +2,7 @@
 //!
 //! The engine validates each new file. Existing files are never overwritten, and files with a key are readable only by their owner.
 
-use millrace_common::command::output::{Output, json_lines};
+use millrace_common::command::output::{Output, print_as};
 use millrace_common::failure::Failure;
 use millrace_common::units::peer_address;
 use millrace_common::user_input::visible_path;
@@ -67,18 +67,16 @@ pub fn run(args: &Args) -> Result<(), Failure> {
         };
         files.push((path, made));
     }
-    if args.output.json {
-        let objects = files.iter().map(|(path, status)| {
-            let result = match status {
-                FileStatus::New => "created",
-                FileStatus::Kept => "unchanged",
-            };
-            json!({"file": path.to_string_lossy(), "result": result})
-        });
-        return json_lines(&mut io::stdout(), objects).map_err(Failure::output);
-    }
-    let lines: Vec<String> = files.iter().map(|(path, made)| line(path, made)).collect();
-    print(&args.dir, &nodes, &lines).map_err(Failure::output)
+    let objects = files.iter().map(|(path, status)| {
+        let result = match status {
+            FileStatus::New => "created",
+            FileStatus::Kept => "unchanged",
+        };
+        json!({"file": path.to_string_lossy(), "result": result})
+    });
+    print_as(args.output.json, objects, |out| {
+        print(&args.dir, &nodes, &files, out)
+    })
 }
 
 /// A file that is kept may be of an earlier authority, whose nodes these do not talk to.
@@ -98,18 +96,18 @@ fn check_is_of(path: &Path, authority: &Authority) -> Result<(), Failure> {
     }
 }
 
-fn line(path: &Path, made: &FileStatus) -> String {
-    let made = match made {
-        FileStatus::New => "made",
-        FileStatus::Kept => "already exists, kept",
-    };
-    format!("{}: {made}", visible(&path.to_string_lossy()))
-}
-
-fn print(dir: &Path, nodes: &BTreeSet<String>, lines: &[String]) -> io::Result<()> {
-    let mut out = io::stdout().lock();
-    for line in lines {
-        writeln!(out, "{line}")?;
+fn print(
+    dir: &Path,
+    nodes: &BTreeSet<String>,
+    files: &[(PathBuf, FileStatus)],
+    out: &mut impl Write,
+) -> io::Result<()> {
+    for (path, status) in files {
+        let status = match status {
+            FileStatus::New => "made",
+            FileStatus::Kept => "already exists, kept",
+        };
+        writeln!(out, "{}: {status}", visible(&path.to_string_lossy()))?;
     }
     let first = nodes.first().map_or("", String::as_str);
     let file = dir.join(format!("{first}.pem"));
@@ -128,8 +126,7 @@ fn print(dir: &Path, nodes: &BTreeSet<String>, lines: &[String]) -> io::Result<(
     writeln!(
         out,
         "Keep {key} private: anyone who has it can add nodes to the cluster."
-    )?;
-    out.flush()
+    )
 }
 
 /// The names of the files. Nodes on the same host share one: what counts is that it is a node's.

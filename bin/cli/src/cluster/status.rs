@@ -12,8 +12,8 @@ use millrace_client::{ClientError, Cluster};
 use millrace_client_manage::status::{self, ClusterObservations, NodeContact};
 use millrace_client_manage::tier;
 use millrace_common::command::bootstrap::{Bootstrap, to_failure};
+use millrace_common::command::output::print_as;
 use millrace_common::failure::Failure;
-use std::io::{self, Write};
 use std::time::{Duration, Instant};
 
 /// Leaves time for the other nodes after one has not responded.
@@ -79,14 +79,8 @@ pub fn run(args: &Args) -> Result<(), Failure> {
     status
         .warnings
         .extend(tier_warnings(&observations, access, time_left));
-    let mut out = io::stdout().lock();
-    let printed = if args.json {
-        let json = serde_json::to_string(&status).expect("plain data serialises");
-        writeln!(out, "{json}")
-    } else {
-        text::print(&status, &mut out)
-    };
-    match printed.and_then(|()| out.flush()).map_err(Failure::output) {
+    let printed = print_as(args.json, [&status], |out| text::print(&status, out));
+    match printed {
         // A closed pipe must not turn into exit code 0.
         Ok(()) | Err(Failure::BrokenPipe) if status.health != Health::Healthy => {
             std::process::exit(status.health as i32)

@@ -4,7 +4,7 @@ use super::topic_pattern;
 use crate::tier::with_response_timeout;
 use millrace_client_manage::mirror;
 use millrace_common::command::bootstrap::Bootstrap;
-use millrace_common::command::output::json_lines;
+use millrace_common::command::output::print_as;
 use millrace_common::failure::Failure;
 use millrace_engine::mirror::status::CreationReport;
 use millrace_meta::mirrors::MirrorSpec;
@@ -96,13 +96,7 @@ pub fn run(args: Args) -> Result<(), Failure> {
         args.keep_local_acls,
     )?;
     let report = created.map_err(|why| Failure::new(why).with_advice("Nothing was changed."))?;
-    let mut out = io::stdout().lock();
-    if args.json {
-        json_lines(&mut out, [&report])
-    } else {
-        print(&args.name, &report, &mut out)
-    }
-    .map_err(Failure::output)
+    print_as(args.json, [&report], |out| print(&args.name, &report, out))
 }
 
 fn print(name: &str, report: &CreationReport, out: &mut impl Write) -> io::Result<()> {

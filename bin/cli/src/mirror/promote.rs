@@ -4,7 +4,7 @@ use super::topic_pattern;
 use crate::table::table;
 use millrace_client_manage::mirror;
 use millrace_common::command::bootstrap::Bootstrap;
-use millrace_common::command::output::json_lines;
+use millrace_common::command::output::print_as;
 use millrace_common::failure::Failure;
 use millrace_engine::mirror::status::{PromotedPartition, PromotionReport};
 use millrace_plumbing::text::visible;
@@ -63,7 +63,7 @@ pub fn promote(args: &PromoteArgs) -> Result<(), Failure> {
         )?
         .map_err(Failure::new)?;
         if report.blockers.is_empty() {
-            return output(target, &report, print_promotion);
+            return print_as(target.json, [&report], |out| print_promotion(&report, out));
         }
         let blockers: Vec<String> = report
             .blockers
@@ -94,21 +94,8 @@ pub fn failover(target: &Target) -> Result<(), Failure> {
         target.name.clone(),
         target.topics.clone(),
     )?;
-    output(target, &report.map_err(Failure::new)?, print_failover)
-}
-
-fn output(
-    target: &Target,
-    report: &PromotionReport,
-    print: fn(&PromotionReport, &mut io::StdoutLock<'static>) -> io::Result<()>,
-) -> Result<(), Failure> {
-    let mut out = io::stdout().lock();
-    if target.json {
-        json_lines(&mut out, [report])
-    } else {
-        print(report, &mut out)
-    }
-    .map_err(Failure::output)
+    let report = report.map_err(Failure::new)?;
+    print_as(target.json, [&report], |out| print_failover(&report, out))
 }
 
 fn print_warnings(report: &PromotionReport, out: &mut impl Write) -> io::Result<()> {

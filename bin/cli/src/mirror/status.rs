@@ -4,7 +4,7 @@ use crate::table::table;
 use crate::tier::exit_if_degraded;
 use millrace_client_manage::mirror;
 use millrace_common::command::bootstrap::Bootstrap;
-use millrace_common::command::output::json_lines;
+use millrace_common::command::output::print_as;
 use millrace_common::failure::Failure;
 use millrace_engine::mirror::status::{MirrorStatus, MirroringStatus, TopicState, TopicStatus};
 use millrace_plumbing::text::visible;
@@ -51,17 +51,9 @@ pub fn run(args: &Args) -> Result<(), Failure> {
         }
         status.mirrors.retain(|other, _| other == name);
     }
-    let mut out = io::stdout().lock();
-    let printed = if args.json {
-        json_lines(&mut out, [&status])
-    } else {
-        print(&status, &mut out)
-    };
+    let printed = print_as(args.json, [&status], |out| print(&status, out));
     let is_degraded = status.problem_count() > 0 || !status.unreachable_nodes.is_empty();
-    exit_if_degraded(
-        is_degraded,
-        printed.and_then(|()| out.flush()).map_err(Failure::output),
-    )
+    exit_if_degraded(is_degraded, printed)
 }
 
 fn print(status: &MirroringStatus, out: &mut impl Write) -> io::Result<()> {

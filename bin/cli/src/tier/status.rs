@@ -3,7 +3,7 @@
 use crate::table::table;
 use millrace_client_manage::tier;
 use millrace_common::command::bootstrap::Bootstrap;
-use millrace_common::command::output::json_lines;
+use millrace_common::command::output::print_as;
 use millrace_common::failure::Failure;
 use millrace_plumbing::byte_size::ByteSize;
 use millrace_plumbing::time::time_text;
@@ -32,17 +32,9 @@ pub struct Args {
 
 pub fn run(args: &Args) -> Result<(), Failure> {
     let status = tier::status(&mut args.bootstrap.cluster()?)?;
-    let mut out = io::stdout().lock();
-    let printed = if args.json {
-        json_lines(&mut out, [&status])
-    } else {
-        print(&status, &mut out)
-    };
+    let printed = print_as(args.json, [&status], |out| print(&status, out));
     let is_degraded = !status.problems.is_empty() || !status.unreachable_nodes.is_empty();
-    super::exit_if_degraded(
-        is_degraded,
-        printed.and_then(|()| out.flush()).map_err(Failure::output),
-    )
+    super::exit_if_degraded(is_degraded, printed)
 }
 
 fn print(status: &TierStatus, out: &mut impl Write) -> io::Result<()> {

@@ -30,6 +30,21 @@ impl Output {
     }
 }
 
+/// Prints `objects` if `json` is set, and otherwise what `text` writes.
+pub fn print_as(
+    json: bool,
+    objects: impl IntoIterator<Item = impl Serialize>,
+    text: impl FnOnce(&mut io::StdoutLock<'static>) -> io::Result<()>,
+) -> Result<(), Failure> {
+    let mut out = io::stdout().lock();
+    let printed = if json {
+        json_lines(&mut out, objects)
+    } else {
+        text(&mut out)
+    };
+    printed.and_then(|()| out.flush()).map_err(Failure::output)
+}
+
 pub fn json_lines(
     out: &mut (impl Write + ?Sized),
     objects: impl IntoIterator<Item = impl Serialize>,
