@@ -1,7 +1,7 @@
 //! `millrace acl`: lists, adds and removes ACLs, and prints each change.
 
 use crate::table::table;
-use millrace_client::ClientError;
+use millrace_client::{ClientError, Cluster};
 use millrace_common::command::bootstrap::Bootstrap;
 use millrace_common::command::output::{Output, json_lines};
 use millrace_common::failure::Failure;
@@ -16,7 +16,7 @@ use millrace_net::acl_codes;
 use millrace_wire::Str;
 use millrace_wire::create_acls::{AclCreation, CreateAclsRequest};
 use millrace_wire::delete_acls::DeleteAclsRequest;
-use millrace_wire::describe_acls::DescribeAclsRequest;
+use millrace_wire::describe_acls::{DescribeAclsRequest, DescribeAclsResponse};
 use serde_json::json;
 use std::io::{self, Write};
 
@@ -197,7 +197,7 @@ pub fn run(args: Args) -> Result<(), Failure> {
 }
 
 /// A filter for everything.
-fn all() -> DescribeAclsRequest {
+pub fn all() -> DescribeAclsRequest {
     DescribeAclsRequest {
         resource_type_filter: acl_codes::ANY,
         pattern_type_filter: acl_codes::ANY,
@@ -205,6 +205,20 @@ fn all() -> DescribeAclsRequest {
         permission_type: acl_codes::ANY,
         ..DescribeAclsRequest::default()
     }
+}
+
+/// The ACLs that match `filter`. An error calls them `what`.
+pub fn describe(
+    cluster: &mut Cluster,
+    filter: &DescribeAclsRequest,
+    what: &str,
+) -> Result<DescribeAclsResponse, ClientError> {
+    cluster.retry(|cluster| {
+        let answer = cluster.call_any(filter)?;
+        let why = answer.error_message.as_deref();
+        ClientError::check(|| what.to_string(), answer.error_code, why)?;
+        Ok(answer)
+    })
 }
 
 /// An ACL from its codes in a request or response.
@@ -276,12 +290,7 @@ fn run_list(args: List, out: &mut impl Write) -> Result<(), Failure> {
     }
     filter.principal_filter = args.principal.map(|user| text(principal(&user)));
     let mut cluster = args.bootstrap.cluster()?;
-    let answer = cluster.retry(|cluster| {
-        let answer = cluster.call_any(&filter)?;
-        let why = answer.error_message.as_deref();
-        ClientError::check(|| "the ACLs".to_string(), answer.error_code, why)?;
-        Ok(answer)
-    })?;
+    let answer = describe(&mut cluster, &filter, "the ACLs")?;
     let mut rows = Vec::new();
     for of in &answer.resources {
         let resource = (of.resource_type, &*of.resource_name, of.pattern_type);

@@ -142,15 +142,9 @@ fn add(mut args: AddArgs) -> Result<(), Failure> {
 
 /// Whether the cluster enforces ACLs. The filter names a principal that cannot have any, to keep the response small.
 fn has_authorizer(cluster: &mut Cluster) -> Result<bool, ClientError> {
-    const ANY: i8 = 1;
     let request = DescribeAclsRequest {
-        resource_type_filter: ANY,
-        resource_name_filter: None,
-        pattern_type_filter: ANY,
         principal_filter: Some("none".into()),
-        host_filter: None,
-        operation: ANY,
-        permission_type: ANY,
+        ..crate::acl::all()
     };
     let response = cluster.retry(|cluster| cluster.call_any(&request))?;
     Ok(response.error_code != ErrorCode::SecurityDisabled.code())

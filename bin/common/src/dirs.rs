@@ -43,10 +43,13 @@ pub fn is_data(name: &str) -> bool {
 
 /// Whether an entry of a journal directory is a journal, such as `g1-s0`.
 pub fn is_journal(name: &str) -> bool {
-    let numbers = name
-        .strip_prefix('g')
-        .and_then(|rest| rest.split_once("-s"));
-    numbers.is_some_and(|(generation, _)| generation.parse::<u64>().is_ok())
+    journal_generation(name).is_some()
+}
+
+/// The generation in the name of a journal's directory, such as `g1-s0`.
+pub fn journal_generation(name: &str) -> Option<u64> {
+    let (generation, _shard) = name.strip_prefix('g')?.split_once("-s")?;
+    generation.parse().ok()
 }
 
 /// Creates a directory and what is missing above it, durably. Closes the directory to other users, also if it exists already.

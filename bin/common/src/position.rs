@@ -125,7 +125,7 @@ impl Logs {
     }
 }
 
-fn selected_partitions(
+pub fn selected_partitions(
     topic: &TopicMetadata,
     only: &[i32],
 ) -> Result<Vec<PartitionMetadata>, Failure> {

@@ -5,7 +5,7 @@ use millrace_common::config::Config;
 use millrace_common::failure::Failure;
 use millrace_common::listener::Listener;
 use millrace_common::sockets::AdvertisedListener;
-use millrace_common::units::is_everywhere;
+use millrace_common::units::{is_everywhere, is_loopback};
 use millrace_engine::api::{self, ClusterConfig, EngineConfig, PeerIdentity, Placement};
 use millrace_plumbing::host_port::HostPort;
 use millrace_rt::{self as rt, dns};
@@ -58,9 +58,9 @@ fn client_address(config: &Config) -> Option<HostPort> {
         let port = Some(advertise.port).filter(|port| *port != 0);
         return Some(HostPort::new(&advertise.host, port.unwrap_or(listen.port)));
     }
-    let is_loopback = listen.host == "localhost"
-        || (listen.host.parse::<std::net::IpAddr>()).is_ok_and(|ip| ip.is_loopback());
-    let is_specific = config.is_listen_given && !is_everywhere(&listen.host) && !is_loopback;
+
+    let is_specific =
+        config.is_listen_given && !is_everywhere(&listen.host) && !is_loopback(listen);
     is_specific.then(|| listen.clone())
 }
 

@@ -52,20 +52,16 @@ pub fn lifetimes(
     config: &Config,
     mechanisms: &[Mechanism],
 ) -> Result<Vec<(Mechanism, Duration)>, Failure> {
-    let one =
-        |mechanism: &Mechanism| Ok((*mechanism, lifetime(listener, config, mechanism.name())?));
-    mechanisms.iter().map(one).collect()
-}
-
-fn lifetime(listener: &Listener, config: &Config, mechanism: &str) -> Result<Duration, Failure> {
-    let settings = Settings {
-        listener,
-        config,
-        mechanism,
+    let one = |one: &Mechanism| {
+        let settings = Settings {
+            listener,
+            config,
+            mechanism: one.name(),
+        };
+        let ms = settings.number("connections.max.reauth.ms", 0)?;
+        Ok((*one, Duration::from_millis(ms)))
     };
-    Ok(Duration::from_millis(
-        settings.number("connections.max.reauth.ms", 0)?,
-    ))
+    mechanisms.iter().map(one).collect()
 }
 
 /// Whether users of the cluster log in, so that there has to be one.

@@ -12,6 +12,7 @@ use millrace_client::{Cluster, shares};
 use millrace_common::command::bootstrap::Bootstrap;
 use millrace_common::command::output::{Output, json_lines};
 use millrace_common::failure::Failure;
+use millrace_common::position;
 use millrace_plumbing::time::{parse_duration, parse_time, wall_ms};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
@@ -261,17 +262,9 @@ fn selected_partitions(
     let chosen: SelectedPartitions = topics::chosen(&args.topic);
     let mut wanted = BTreeMap::new();
     for (name, some) in chosen {
-        let topic = cluster.topic(&name, false)?;
-        let all: BTreeSet<i32> = topic.partitions.iter().map(|p| p.index).collect();
-        let some = some.unwrap_or_else(|| all.clone());
-        if let Some(missing) = some.difference(&all).next() {
-            let last = all.last().copied().unwrap_or(0);
-            return Err(
-                Failure::new(format!("topic {name} has no partition {missing}"))
-                    .with_advice(format!("The topic has partitions 0 to {last}.")),
-            );
-        }
-        wanted.insert(name, some);
+        let only = Vec::from_iter(some.into_iter().flatten());
+        let partitions = position::selected_partitions(&cluster.topic(&name, false)?, &only)?;
+        wanted.insert(name, partitions.iter().map(|p| p.index).collect());
     }
     Ok(wanted)
 }

@@ -5,6 +5,7 @@
 use super::transaction_ends::TransactionEnds;
 use bytes::Bytes;
 use millrace_common::config::data_dirs::expand;
+use millrace_common::dirs::journal_generation;
 use millrace_common::failure::Failure;
 use millrace_engine::offline::inspect::dump::{Item, dump};
 use millrace_formats::record::Format;
@@ -105,12 +106,6 @@ fn full_path(file: &Path) -> io::Result<PathBuf> {
     } else {
         std::path::absolute(file)
     }
-}
-
-/// The generation in the name of a journal's directory, such as `g3-s0`.
-fn journal_generation(dir_name: &str) -> Option<u64> {
-    let (generation, _shard) = dir_name.strip_prefix('g')?.split_once("-s")?;
-    generation.parse().ok()
 }
 
 struct Printer<'a, W: Write> {

@@ -2,6 +2,7 @@
 
 use super::DirArgs;
 use crate::disk_progress;
+use crate::group::counted;
 use millrace_common::command::output::{Output, json_lines};
 use millrace_common::failure::Failure;
 use millrace_engine::offline::inspect::{self, Finding, Level, Subject, Summary};
@@ -116,10 +117,7 @@ pub fn summary_object(s: &Summary) -> serde_json::Value {
 }
 
 pub fn summary_line(s: &Summary) -> String {
-    let count = |n: u64, one: &str| match n {
-        1 => format!("1 {one}"),
-        n => format!("{n} {one}s"),
-    };
+    let count = |n: u64, what: &str| counted(n as usize, what);
     let stopped = if s.clean {
         "stopped cleanly".to_string()
     } else {

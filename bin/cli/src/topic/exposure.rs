@@ -1,5 +1,6 @@
 //! Checks that no principal can read the copy of a topic unless it can read the source. Superusers are not compared.
 
+use crate::acl;
 use millrace_client::{ClientError, Cluster, admin};
 use millrace_common::failure::Failure;
 use millrace_meta::access::acls::ANY;
@@ -127,23 +128,11 @@ fn matching_acls(cluster: &mut Cluster, topic: &str) -> Result<Vec<AclDescriptio
         resource_type_filter: resource_code(Resource::Topic),
         resource_name_filter: Some(topic.to_owned().into()),
         pattern_type_filter: acl_codes::MATCH,
-        operation: acl_codes::ANY,
-        permission_type: acl_codes::ANY,
-        ..DescribeAclsRequest::default()
+        ..acl::all()
     };
-    cluster.retry(|cluster| {
-        let response = cluster.call_any(&filter)?;
-        ClientError::check(
-            || format!("the ACLs of {topic}"),
-            response.error_code,
-            response.error_message.as_deref(),
-        )?;
-        Ok(response
-            .resources
-            .into_iter()
-            .flat_map(|resource| resource.acls)
-            .collect())
-    })
+    let response = acl::describe(cluster, &filter, &format!("the ACLs of {topic}"))?;
+    let resources = response.resources.into_iter();
+    Ok(resources.flat_map(|resource| resource.acls).collect())
 }
 
 /// Brokers list the setting only if it is set, and Kafka then hides its value.
