@@ -3,7 +3,6 @@
 use super::{Finding, Severity};
 use millrace_plumbing::byte_size::ByteSize;
 use millrace_rt::fs::{Quota, Space, quota_blocking, space_blocking};
-use std::alloc::Layout;
 use std::fs::{File, OpenOptions};
 use std::io;
 use std::os::fd::AsRawFd;
@@ -63,26 +62,20 @@ pub fn findings(item: &'static str, dir: &Path, room: SpaceRequirement) -> Vec<F
         );
         return vec![Finding::fatal(item, shown, advice)];
     }
-    let system = FileSystem::of(&place);
+    let system = file_system(&place);
     let mut all = vec![match direct_io(dir, &place, &system) {
-        Ok(_) if system.volatile() => Finding::warning(
+        Ok(_) if matches!(system.as_str(), "tmpfs" | "ramfs") => Finding::warning(
             item,
-            format!("{shown} on {}", system.name),
-            format!(
-                "{} is memory-backed: all data is lost when the machine stops.",
-                system.name
-            ),
+            format!("{shown} on {system}"),
+            format!("{system} is memory-backed: all data is lost when the machine stops."),
         ),
         Ok(false) => Finding::warning(
             item,
-            format!("{shown} on {}, without direct I/O", system.name),
+            format!("{shown} on {system}, without direct I/O"),
             "Writes go through the page cache, which --memory does not cover. For full speed, use ext4 or xfs on a local disk.",
         ),
-        Ok(true) => Finding::fine(
-            item,
-            format!("{shown} on {}, direct I/O works", system.name),
-        ),
-        Err(advice) => Finding::fatal(item, format!("{shown} on {}", system.name), advice),
+        Ok(true) => Finding::fine(item, format!("{shown} on {system}, direct I/O works")),
+        Err(advice) => Finding::fatal(item, format!("{shown} on {system}"), advice),
     }];
     all.push(free_space(&place, room));
     all
@@ -162,43 +155,24 @@ fn free_bytes(place: &Path) -> io::Result<(u64, Option<Quota>)> {
     ))
 }
 
-/// Type of the file system that holds a path.
-struct FileSystem {
-    name: String,
-}
-
-impl FileSystem {
-    fn of(place: &Path) -> FileSystem {
-        let full = place.canonicalize().unwrap_or_else(|_| place.to_path_buf());
-        // Without the list of mounts the file system is unknown, which is what is said then.
-        let mounts = std::fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
-        FileSystem {
-            name: file_system_at(&mounts, &full)
-                .unwrap_or_else(|| "an unknown file system".to_string()),
-        }
-    }
-
-    fn volatile(&self) -> bool {
-        matches!(self.name.as_str(), "tmpfs" | "ramfs")
-    }
+/// The name of the file system that holds `place`.
+fn file_system(place: &Path) -> String {
+    let full = place.canonicalize().unwrap_or_else(|_| place.to_path_buf());
+    // Without the list of mounts the file system is unknown, which is what is said then.
+    let mounts = std::fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
+    file_system_at(&mounts, &full).unwrap_or_else(|| "an unknown file system".to_string())
 }
 
 /// Type of the longest mount point that holds `path`; a later mount hides an earlier one.
 fn file_system_at(mountinfo: &str, path: &Path) -> Option<String> {
-    let mut best: Option<(usize, String)> = None;
-    for line in mountinfo.lines() {
-        let Some((left, right)) = line.split_once(" - ") else {
-            continue;
-        };
-        let (Some(point), Some(kind)) = (left.split(' ').nth(4), right.split(' ').next()) else {
-            continue;
-        };
-        let point = point.replace("\\040", " ");
-        if path.starts_with(&point) && best.as_ref().is_none_or(|(len, _)| point.len() >= *len) {
-            best = Some((point.len(), kind.to_string()));
-        }
-    }
-    best.map(|(_, kind)| kind)
+    let mounts = mountinfo.lines().filter_map(|line| {
+        let (left, right) = line.split_once(" - ")?;
+        let point = left.split(' ').nth(4)?.replace("\\040", " ");
+        Some((point, right.split(' ').next()?))
+    });
+    let above = mounts.filter(|(point, _)| path.starts_with(point));
+    let (_, kind) = above.max_by_key(|(point, _)| point.len())?;
+    Some(kind.to_string())
 }
 
 /// Creates a file, for direct I/O if possible, and unlinks it at once, so that a kill leaves no data behind.
@@ -229,39 +203,22 @@ fn enable_direct_io(file: &File) -> io::Result<bool> {
 }
 
 /// Memory aligned for direct I/O, filled with zeros.
-struct Aligned {
-    at: *mut u8,
-    layout: Layout,
-}
+struct Aligned(Vec<u8>);
 
 impl Aligned {
     fn zeroed(len: usize) -> Aligned {
-        let layout = Layout::from_size_align(len, BLOCK_BYTES).expect("a block-aligned layout");
-        assert!(len > 0);
-        // SAFETY: the layout has a size above zero.
-        let at = unsafe { std::alloc::alloc_zeroed(layout) };
-        if at.is_null() {
-            std::alloc::handle_alloc_error(layout);
-        }
-        Aligned { at, layout }
+        Aligned(vec![0; len + BLOCK_BYTES])
     }
 
     fn as_slice(&self) -> &[u8] {
-        // SAFETY: `at` points to `layout.size()` initialised bytes that live as long as `self`.
-        unsafe { std::slice::from_raw_parts(self.at, self.layout.size()) }
-    }
-}
-
-impl Drop for Aligned {
-    fn drop(&mut self) {
-        // SAFETY: allocated with this very layout and freed only here.
-        unsafe { std::alloc::dealloc(self.at, self.layout) };
+        let start = self.0.as_ptr().align_offset(BLOCK_BYTES);
+        &self.0[start..][..self.0.len() - BLOCK_BYTES]
     }
 }
 
 /// Writes one aligned block as the journal does. Returns whether that used direct I/O, or what to change.
-fn direct_io(dir: &Path, place: &Path, system: &FileSystem) -> Result<bool, String> {
-    let advise = |error: io::Error| advise_direct(&error, dir, place, &system.name);
+fn direct_io(dir: &Path, place: &Path, system: &str) -> Result<bool, String> {
+    let advise = |error: io::Error| advise_direct(&error, dir, place, system);
     let probe = probe_file(place).map_err(advise)?;
     let block = Aligned::zeroed(BLOCK_BYTES);
     if let Err(error) = probe.write_all_at(block.as_slice(), 0) {
@@ -290,8 +247,7 @@ fn direct_alignment(file: &File) -> Option<u64> {
 }
 
 fn advise_direct(error: &io::Error, dir: &Path, place: &Path, system: &str) -> String {
-    // SAFETY: geteuid has no preconditions.
-    let uid = unsafe { libc::geteuid() };
+    let uid = super::ownership::this_user();
     match error.raw_os_error() {
         Some(libc::EINVAL | libc::EOPNOTSUPP) => format!(
             "{system} rejects aligned writes or fdatasync, which durable acknowledgements require: put --data-dir \
@@ -404,10 +360,7 @@ fn bandwidth(place: &Path, file_bytes: u64) -> io::Result<f64> {
             .map(|w| w.join().expect("a writer does not panic"))
             .collect()
     });
-    let mut bytes = 0;
-    for part in done {
-        bytes += part?;
-    }
+    let bytes = done.into_iter().sum::<io::Result<u64>>()?;
     probe.sync_data()?;
     Ok(bytes as f64 / started.elapsed().as_secs_f64())
 }
