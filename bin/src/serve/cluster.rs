@@ -58,7 +58,6 @@ fn client_address(config: &Config) -> Option<HostPort> {
         let port = Some(advertise.port).filter(|port| *port != 0);
         return Some(HostPort::new(&advertise.host, port.unwrap_or(listen.port)));
     }
-
     let is_specific =
         config.is_listen_given && !is_everywhere(&listen.host) && !is_loopback(listen);
     is_specific.then(|| listen.clone())

@@ -28,15 +28,7 @@ pub struct Settings {
     pub config: Option<PathBuf>,
 
     /// Use defaults for development and tests: one shard, 256MiB of memory, little disk space and no initial rebalance delay
-    #[arg(
-        long,
-        env = "MILLRACE_DEV",
-        value_name = "BOOL",
-        value_parser = clap::builder::BoolishValueParser::new(),
-        num_args = 0..=1,
-        require_equals = true,
-        default_missing_value = "true"
-    )]
+    #[arg(long, env = "MILLRACE_DEV", switch())]
     pub dev: Option<bool>,
 
     /// Data directory: logs, metadata and, by default, journals. Repeat it for several disks (JBOD); the first holds the
@@ -86,15 +78,7 @@ pub struct Settings {
     /// Advertise each shard as a separate broker with its own ID and port, so that clients connect directly to the core
     /// that owns a partition. The ports follow the first bound (and advertised) port: 9093 and up for 9092. Suits a few
     /// high-throughput clients, as each connects to every shard
-    #[arg(
-        long,
-        env = "MILLRACE_ADVERTISE_CORES",
-        value_name = "BOOL",
-        value_parser = clap::builder::BoolishValueParser::new(),
-        num_args = 0..=1,
-        require_equals = true,
-        default_missing_value = "true"
-    )]
+    #[arg(long, env = "MILLRACE_ADVERTISE_CORES", switch())]
     pub advertise_cores: Option<bool>,
 
     /// This broker's TLS certificate chain (PEM), or a PKCS12 or JKS keystore. The file is reloaded when it changes
@@ -169,15 +153,7 @@ pub struct Settings {
     pub tier_credentials: Option<PathBuf>,
 
     /// Access the bucket with the IAM role or Google service account of this machine, task or pod, which queries the cloud's metadata service
-    #[arg(
-        long,
-        env = "MILLRACE_TIER_INSTANCE_CREDENTIALS",
-        value_name = "BOOL",
-        value_parser = clap::builder::BoolishValueParser::new(),
-        num_args = 0..=1,
-        require_equals = true,
-        default_missing_value = "true"
-    )]
+    #[arg(long, env = "MILLRACE_TIER_INSTANCE_CREDENTIALS", switch())]
     pub tier_instance_credentials: Option<bool>,
 
     /// How long committed records may wait for their upload, and so how much the loss of the entire cluster costs [default: 10m]
@@ -191,15 +167,7 @@ pub struct Settings {
     pub tier_delete_delay: Option<TierDeleteDelay>,
 
     /// Never change the bucket: for trying out a restore or a backup while the bucket's cluster runs
-    #[arg(
-        long,
-        env = "MILLRACE_TIER_READ_ONLY",
-        value_name = "BOOL",
-        value_parser = clap::builder::BoolishValueParser::new(),
-        num_args = 0..=1,
-        require_equals = true,
-        default_missing_value = "true"
-    )]
+    #[arg(long, env = "MILLRACE_TIER_READ_ONLY", switch())]
     pub tier_read_only: Option<bool>,
 
     /// Nodes to contact at startup. The three or five nodes of the list bootstrap a cluster; any other node joins their cluster
@@ -243,66 +211,26 @@ pub struct Settings {
 
     /// Also allow unencrypted connections with nodes that have no --peer-identity yet, until every node of a
     /// running cluster has one
-    #[arg(
-        long,
-        env = "MILLRACE_PEER_IDENTITY_OPTIONAL",
-        value_name = "BOOL",
-        value_parser = clap::builder::BoolishValueParser::new(),
-        num_args = 0..=1,
-        require_equals = true,
-        default_missing_value = "true"
-    )]
+    #[arg(long, env = "MILLRACE_PEER_IDENTITY_OPTIONAL", switch())]
     pub peer_identity_optional: Option<bool>,
 
     /// Accept nodes without a certificate although clients use TLS or SASL. Only for a network that protects the
     /// inter-node port: anyone who reaches it can read all records and change ACLs
-    #[arg(
-        long,
-        env = "MILLRACE_ALLOW_PLAINTEXT_PEERS",
-        value_name = "BOOL",
-        value_parser = clap::builder::BoolishValueParser::new(),
-        num_args = 0..=1,
-        require_equals = true,
-        default_missing_value = "true"
-    )]
+    #[arg(long, env = "MILLRACE_ALLOW_PLAINTEXT_PEERS", switch())]
     pub allow_plaintext_peers: Option<bool>,
 
     /// Fetch an identity provider's signing keys from another machine over http://. Only for a trusted network: anyone
     /// on the path can authenticate as any user
-    #[arg(
-        long,
-        env = "MILLRACE_ALLOW_PLAINTEXT_JWKS",
-        value_name = "BOOL",
-        value_parser = clap::builder::BoolishValueParser::new(),
-        num_args = 0..=1,
-        require_equals = true,
-        default_missing_value = "true"
-    )]
+    #[arg(long, env = "MILLRACE_ALLOW_PLAINTEXT_JWKS", switch())]
     pub allow_plaintext_jwks: Option<bool>,
 
     /// Start without a lost data directory, or with an empty one in its place, even if it held the last in-sync replica
     /// (ISR member) of some partitions. Records that only it held are lost
-    #[arg(
-        long,
-        env = "MILLRACE_REPLACE_LOST_DISK",
-        value_name = "BOOL",
-        value_parser = clap::builder::BoolishValueParser::new(),
-        num_args = 0..=1,
-        require_equals = true,
-        default_missing_value = "true"
-    )]
+    #[arg(long, env = "MILLRACE_REPLACE_LOST_DISK", switch())]
     pub replace_lost_disk: Option<bool>,
 
     /// On SIGTERM, keep serving until the cluster stays available without this node
-    #[arg(
-        long,
-        env = "MILLRACE_STOP_WHEN_SAFE",
-        value_name = "BOOL",
-        value_parser = clap::builder::BoolishValueParser::new(),
-        num_args = 0..=1,
-        require_equals = true,
-        default_missing_value = "true"
-    )]
+    #[arg(long, env = "MILLRACE_STOP_WHEN_SAFE", switch())]
     pub stop_when_safe: Option<bool>,
 
     /// How long --stop-when-safe waits before the node stops anyway; the service manager has to allow a minute more [default: 20s]
@@ -323,15 +251,7 @@ pub struct Settings {
 
     /// Require a user's password, token or certificate for /metrics and /may-stop; /health and /ready stay open [default: true if a
     /// listener authenticates and --admin-listen is not loopback]
-    #[arg(
-        long,
-        env = "MILLRACE_ADMIN_LOGIN",
-        value_name = "BOOL",
-        value_parser = clap::builder::BoolishValueParser::new(),
-        num_args = 0..=1,
-        require_equals = true,
-        default_missing_value = "true"
-    )]
+    #[arg(long, env = "MILLRACE_ADMIN_LOGIN", switch())]
     pub admin_login: Option<bool>,
 
     /// The web console and /api/v1: on, read-only or off [default: on]
@@ -341,15 +261,7 @@ pub struct Settings {
 
     /// Until a user exists, serve the console to other machines too, such as the host of a container. Has no effect once a
     /// listener authenticates
-    #[arg(
-        long,
-        env = "MILLRACE_CONSOLE_ANONYMOUS",
-        value_name = "BOOL",
-        value_parser = clap::builder::BoolishValueParser::new(),
-        num_args = 0..=1,
-        require_equals = true,
-        default_missing_value = "true"
-    )]
+    #[arg(long, env = "MILLRACE_CONSOLE_ANONYMOUS", switch())]
     pub console_anonymous: Option<bool>,
 
     /// Further host names under which browsers reach the HTTP ports, such as that of a reverse proxy
@@ -386,27 +298,11 @@ pub struct Settings {
     pub set: Vec<NameValues>,
 
     /// Read KAFKA_* variables as broker settings, and listen on all addresses by default, as Kafka's container images do
-    #[arg(
-        long,
-        env = "MILLRACE_KAFKA_ENV",
-        value_name = "BOOL",
-        value_parser = clap::builder::BoolishValueParser::new(),
-        num_args = 0..=1,
-        require_equals = true,
-        default_missing_value = "true"
-    )]
+    #[arg(long, env = "MILLRACE_KAFKA_ENV", switch())]
     pub kafka_env: Option<bool>,
 
     /// With --kafka-env, also use the server.properties, certificates and data volume at the paths of Kafka's container images
-    #[arg(
-        long,
-        env = "MILLRACE_KAFKA_MOUNTS",
-        value_name = "BOOL",
-        value_parser = clap::builder::BoolishValueParser::new(),
-        num_args = 0..=1,
-        require_equals = true,
-        default_missing_value = "true"
-    )]
+    #[arg(long, env = "MILLRACE_KAFKA_MOUNTS", switch())]
     pub kafka_mounts: Option<bool>,
 
     /// Add this delay to every flush (fsync), to simulate a slower disk in benchmarks
@@ -432,6 +328,26 @@ pub struct Settings {
     pub log_level: Option<String>,
 }
 
+/// Adds `switch()` to the attributes of `#[arg]`.
+trait Switch {
+    /// A boolean whose value may be omitted: `--dev` means `--dev=true`.
+    fn switch(self) -> Self;
+}
+
+impl Switch for clap::Arg {
+    fn switch(self) -> Self {
+        self.value_name("BOOL")
+            .value_parser(clap::builder::BoolishValueParser::new())
+            .num_args(0..=1)
+            .require_equals(true)
+            .default_missing_value("true")
+    }
+}
+
+fn or_if_empty<T>(list: Vec<T>, other: Vec<T>) -> Vec<T> {
+    if list.is_empty() { other } else { list }
+}
+
 impl Settings {
     /// What is set here, else what is set in `file`.
     pub(super) fn over(self, file: Settings) -> Settings {
@@ -440,23 +356,11 @@ impl Settings {
             dev: self.dev.or(file.dev),
             kafka_env: self.kafka_env.or(file.kafka_env),
             kafka_mounts: self.kafka_mounts.or(file.kafka_mounts),
-            data_dir: if self.data_dir.is_empty() {
-                file.data_dir
-            } else {
-                self.data_dir
-            },
+            data_dir: or_if_empty(self.data_dir, file.data_dir),
             journal_dir: self.journal_dir.or(file.journal_dir),
             write_through: self.write_through.or(file.write_through),
-            listen: if self.listen.is_empty() {
-                file.listen
-            } else {
-                self.listen
-            },
-            advertise: if self.advertise.is_empty() {
-                file.advertise
-            } else {
-                self.advertise
-            },
+            listen: or_if_empty(self.listen, file.listen),
+            advertise: or_if_empty(self.advertise, file.advertise),
             tier_url: self.tier_url.or(file.tier_url),
             tier_endpoint: self.tier_endpoint.or(file.tier_endpoint),
             tier_region: self.tier_region.or(file.tier_region),
@@ -480,11 +384,7 @@ impl Settings {
             memory: self.memory.or(file.memory),
             disk_reserve: self.disk_reserve.or(file.disk_reserve),
             segment_pool_bytes: self.segment_pool_bytes.or(file.segment_pool_bytes),
-            cluster_seeds: if self.cluster_seeds.is_empty() {
-                file.cluster_seeds
-            } else {
-                self.cluster_seeds
-            },
+            cluster_seeds: or_if_empty(self.cluster_seeds, file.cluster_seeds),
             peer_listen: self.peer_listen.or(file.peer_listen),
             peer_advertise: self.peer_advertise.or(file.peer_advertise),
             peer_identity: self.peer_identity.or(file.peer_identity),
