@@ -1,6 +1,6 @@
 //! `millrace txn`: lists, describes and aborts transactions.
 
-use crate::group::{first_of, shown};
+use crate::group::{first_of, number, shown};
 use crate::table::table;
 use crate::visibility;
 use millrace_client::transactions::{self, TransactionDescription, TransactionListing};
@@ -159,8 +159,7 @@ fn print_described(
             txn.producer_id.to_string(),
             txn.producer_epoch.to_string(),
             format!("{} ms", txn.timeout_ms),
-            txn.started_ms
-                .map_or_else(|| "-".to_string(), |ms| ms.to_string()),
+            number(txn.started_ms),
             partitions(txn),
         ]
     };

@@ -201,28 +201,25 @@ impl<'a, W: Write> Printer<'a, W> {
         if self.args.export {
             return self.export(item);
         }
-        match item {
+        let (object, text) = match item {
             Item::Commit { header, intact } => {
-                if self.args.json {
-                    let line = json!({"commit": header.sequence.0, "generation": header.generation,
-                        "position": header.position, "durable": header.durable_sequence.0,
-                        "body_bytes": header.body_bytes, "intact": intact});
-                    return writeln!(self.out, "{line}");
-                }
+                let object = json!({"commit": header.sequence.0, "generation": header.generation,
+                    "position": header.position, "durable": header.durable_sequence.0,
+                    "body_bytes": header.body_bytes, "intact": intact});
                 let state = if intact {
                     ""
                 } else {
                     "; its body is corrupt, torn or overwritten by a later commit"
                 };
-                writeln!(
-                    self.out,
+                let text = format!(
                     "commit {} of generation {} at byte {}: {} bytes, all up to {} were flushed{state}",
                     header.sequence,
                     header.generation,
                     header.position,
                     header.body_bytes,
                     header.durable_sequence
-                )
+                );
+                (object, text)
             }
             Item::Entry(entry) => {
                 let kind = match entry.kind {
@@ -231,21 +228,18 @@ impl<'a, W: Write> Printer<'a, W> {
                     EntryKind::LogStart => "log start",
                     EntryKind::CarryOver => "carry-over",
                 };
-                if self.args.json {
-                    let line = json!({"entry": kind, "topic_id": self.topic, "partition": self.partition,
-                        "offset": entry.base_offset, "leader_epoch": entry.leader_epoch,
-                        "truncation": entry.truncation_generation, "bytes": entry.payload_bytes});
-                    return writeln!(self.out, "{line}");
-                }
-                writeln!(
-                    self.out,
+                let object = json!({"entry": kind, "topic_id": self.topic, "partition": self.partition,
+                    "offset": entry.base_offset, "leader_epoch": entry.leader_epoch,
+                    "truncation": entry.truncation_generation, "bytes": entry.payload_bytes});
+                let text = format!(
                     "  {kind} topic {} partition {} offset {}, leader epoch {}, {} bytes",
                     self.topic,
                     self.partition,
                     entry.base_offset,
                     entry.leader_epoch,
                     entry.payload_bytes
-                )
+                );
+                (object, text)
             }
             Item::Batch {
                 position,
@@ -258,48 +252,42 @@ impl<'a, W: Write> Printer<'a, W> {
                 if self.args.records {
                     self.records(position, bytes)?;
                 }
-                Ok(())
+                return Ok(());
             }
             Item::Digest { position, commits } => {
-                if self.args.json {
-                    let line = json!({"digest_position": position, "commits": commits});
-                    return writeln!(self.out, "{line}");
-                }
-                writeln!(
-                    self.out,
+                let object = json!({"digest_position": position, "commits": commits});
+                let text = format!(
                     "digest at byte {position}: {commits} commits with records in segments"
-                )
+                );
+                (object, text)
             }
             Item::DigestCommit { header, file } => {
-                if self.args.json {
-                    let line = json!({"digest_commit": header.sequence.0, "generation": header.generation,
-                        "slot_file": file, "slot_position": header.position, "durable": header.durable_sequence.0,
-                        "body_bytes": header.body_bytes});
-                    return writeln!(self.out, "{line}");
-                }
-                writeln!(
-                    self.out,
+                let object = json!({"digest_commit": header.sequence.0, "generation": header.generation,
+                    "slot_file": file, "slot_position": header.position, "durable": header.durable_sequence.0,
+                    "body_bytes": header.body_bytes});
+                let text = format!(
                     "  commit {} of generation {}, slot at byte {} of file {file}: {} bytes, all up to {} were flushed",
                     header.sequence,
                     header.generation,
                     header.position,
                     header.body_bytes,
                     header.durable_sequence
-                )
+                );
+                (object, text)
             }
             Item::Reference { segment, bytes } => {
                 let (dir, base, start, end) = (&segment.dir, segment.base, bytes.start, bytes.end);
-                if self.args.json {
-                    let line = json!({"reference": dir, "topic_id": segment.topic.to_string(), "segment": base,
-                        "start": start, "end": end});
-                    return writeln!(self.out, "{line}");
-                }
-                writeln!(
-                    self.out,
-                    "    bytes {start}..{end} of segment {base} of {dir}"
-                )
+                let object = json!({"reference": dir, "topic_id": segment.topic.to_string(), "segment": base,
+                    "start": start, "end": end});
+                let text = format!("    bytes {start}..{end} of segment {base} of {dir}");
+                (object, text)
             }
-            Item::Trouble { position, what } => self.report_corruption(position, &what),
+            Item::Trouble { position, what } => return self.report_corruption(position, &what),
+        };
+        if self.args.json {
+            writeln!(self.out, "{object}")
+        } else {
+            writeln!(self.out, "{text}")
         }
     }
 

@@ -126,13 +126,6 @@ families! {
     STALLS = Counter "millrace_stalls" "Times the shard ran too long without yielding";
 }
 
-static SHARD_UP: MetricFamily = MetricFamily {
-    name: "millrace_shard_up",
-    help: "Whether the shard responded to this scrape",
-    kind: MetricType::Gauge,
-    label: None,
-};
-
 /// A gauge of the whole node, which every shard reports under its own label. Summing those would multiply it.
 struct NodeGauge {
     name: &'static str,
@@ -270,8 +263,9 @@ struct Scrape(Vec<Option<Vec<Sample>>>);
 
 impl Collector for Scrape {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
+        let help = "Whether the shard responded to this scrape";
         let mut up =
-            encoder.encode_descriptor(SHARD_UP.name, SHARD_UP.help, None, SHARD_UP.kind)?;
+            encoder.encode_descriptor("millrace_shard_up", help, None, MetricType::Gauge)?;
         for (shard, answer) in self.0.iter().enumerate() {
             up.encode_family(&[("shard", shard.to_string())])?
                 .encode_gauge(&i64::from(answer.is_some()))?;

@@ -67,17 +67,12 @@ pub fn bytes(histogram: &Histogram<u64>) -> HistogramData {
 
 /// What remains of `all` without its parts. The three may be a few requests apart.
 fn others(all: &HistogramData, parts: [&HistogramData; 2]) -> HistogramData {
-    let less = |whole: u64, part: fn(&HistogramData, usize) -> u64, i: usize| {
-        parts
-            .iter()
-            .fold(whole, |left, p| left.saturating_sub(part(p, i)))
-    };
-    let buckets: Vec<(f64, u64)> = all
-        .buckets
-        .iter()
-        .enumerate()
-        .map(|(i, (bound, count))| (*bound, less(*count, |p, i| p.buckets[i].1, i)))
-        .collect();
+    let mut buckets = all.buckets.clone();
+    for part in parts {
+        for ((_, left), (_, count)) in buckets.iter_mut().zip(&part.buckets) {
+            *left = left.saturating_sub(*count);
+        }
+    }
     HistogramData {
         sum: (all.sum - parts.iter().map(|p| p.sum).sum::<f64>()).max(0.0),
         count: buckets.iter().map(|(_, count)| count).sum(),

@@ -295,9 +295,7 @@ impl GetGroups {
             }
         }
     }
-}
 
-impl GetGroups {
     async fn find(
         self,
         monitor: Arc<Monitor>,
