@@ -9,6 +9,7 @@ use aws_lc_rs::digest;
 use bytes::Bytes;
 use millrace_common::dirs;
 use millrace_common::failure::Failure;
+use millrace_rt::fs::unless_missing;
 use millrace_tier::store::{ETag, KEYS_PER_REQUEST_MAX, Precondition, Progress};
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -113,7 +114,7 @@ impl Backend for Directory {
             }
             let content = read(&path, 0..u64::MAX)?;
             // The caller may rely on this version before its writer has flushed the rename.
-            if_found(File::open(parent(&path)))?
+            unless_missing(File::open(parent(&path)))?
                 .ok_or(Error::NotFound)?
                 .sync_all()?;
             Ok((content.clone(), etag(&[content])))
@@ -137,7 +138,7 @@ impl Backend for Directory {
             let stored = write(root, &temporary, &chunks)
                 .and_then(|()| publish(&temporary, &path, &condition));
             if stored.is_err() {
-                if_found(fs::remove_file(&temporary))?;
+                unless_missing(fs::remove_file(&temporary))?;
             }
             // Nothing uses the ETag of a part, and hashing it would take most of an upload's CPU time.
             stored.map(|()| {
@@ -172,7 +173,7 @@ impl Backend for Directory {
             .collect::<Result<Vec<_>>>()?;
         self.blocking(move |root| {
             for path in &paths {
-                if_found(unlink(path))?;
+                unless_missing(unlink(path))?;
             }
             for directory in BTreeSet::from_iter(paths.iter().map(|path| parent(path))) {
                 remove_if_empty(root, directory)?;
@@ -180,13 +181,6 @@ impl Backend for Directory {
             Ok(())
         })
         .await
-    }
-}
-
-fn if_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
-    match result {
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-        result => result.map(Some),
     }
 }
 
@@ -207,7 +201,7 @@ fn etag(chunks: &[Bytes]) -> ETag {
 
 /// As in S3, the range may extend beyond the object.
 fn read(path: &Path, range: Range<u64>) -> Result<Bytes> {
-    let file = if_found(File::open(path))?.ok_or(Error::NotFound)?;
+    let file = unless_missing(File::open(path))?.ok_or(Error::NotFound)?;
     let range = range.start..range.end.min(file.metadata()?.len());
     let mut content = vec![0; checked_length(&range)?];
     file.read_exact_at(&mut content, range.start)?;
@@ -275,7 +269,7 @@ fn remove_if_empty(root: &Path, mut directory: &Path) -> io::Result<()> {
     let tree = File::open(root)?;
     tree.lock()?;
     while directory != root {
-        match if_found(fs::remove_dir(directory)) {
+        match unless_missing(fs::remove_dir(directory)) {
             Ok(_) => directory = parent(directory),
             Err(error) if error.kind() == ErrorKind::DirectoryNotEmpty => break,
             Err(error) => return Err(error),
@@ -293,12 +287,12 @@ fn collect_keys(
     after: &str,
     keys: &mut BTreeSet<String>,
 ) -> io::Result<()> {
-    for entry in if_found(fs::read_dir(path))?.into_iter().flatten() {
+    for entry in unless_missing(fs::read_dir(path))?.into_iter().flatten() {
         let entry = entry?;
         let name = entry.file_name().to_string_lossy().into_owned();
         let key = format!("{directory}/{name}");
         if name.starts_with(TEMPORARY_PREFIX) {
-            if_found(remove_if_abandoned(&entry))?;
+            unless_missing(remove_if_abandoned(&entry))?;
         } else if entry.file_type()?.is_dir() {
             collect_keys(&entry.path(), &key, after, keys)?;
         } else if key.as_str() > after {

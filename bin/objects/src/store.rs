@@ -182,15 +182,7 @@ impl Drop for Store {
 }
 
 impl ObjectStore for Store {
-    fn get(&self, key: &str, range: Option<Range<u64>>) -> StoreFuture<(Bytes, ETag)> {
-        self.get_with_progress(key, range, Progress::default())
-    }
-
-    fn put(&self, key: &str, chunks: Vec<Bytes>, condition: Precondition) -> StoreFuture<ETag> {
-        self.put_with_progress(key, chunks, condition, Progress::default())
-    }
-
-    fn get_with_progress(
+    fn get(
         &self,
         key: &str,
         range: Option<Range<u64>>,
@@ -200,7 +192,7 @@ impl ObjectStore for Store {
         self.run(async move { backend.get(&key, range, progress).await })
     }
 
-    fn put_with_progress(
+    fn put(
         &self,
         key: &str,
         chunks: Vec<Bytes>,

@@ -9,7 +9,7 @@ use futures_util::future::join_all;
 use millrace_rt as rt;
 use millrace_tier::ObjectStore;
 use millrace_tier::store::{
-    ETag, KEYS_PER_REQUEST_MAX, OBJECT_BYTES_MAX, Precondition, StoreError, StoreFuture,
+    ETag, KEYS_PER_REQUEST_MAX, OBJECT_BYTES_MAX, Precondition, Progress, StoreError, StoreFuture,
 };
 use std::fs;
 use std::path::Path;
@@ -34,7 +34,12 @@ fn on_shard(test: impl AsyncFnOnce(&Store, &Path)) {
 }
 
 fn put(store: &Store, key: &str, text: &str, condition: Precondition) -> StoreFuture<ETag> {
-    store.put(key, vec![Bytes::from(text.to_owned())], condition)
+    store.put(
+        key,
+        vec![Bytes::from(text.to_owned())],
+        condition,
+        Progress::default(),
+    )
 }
 
 #[test]
@@ -71,7 +76,10 @@ fn racing_swaps_have_one_winner() {
             });
             let mut results = join_all(writers).await;
             results.retain(|result| *result != Err(StoreError::PreconditionFailed));
-            let (_, etag) = store.get("a/b/manifest", None).await.unwrap();
+            let (_, etag) = store
+                .get("a/b/manifest", None, Progress::default())
+                .await
+                .unwrap();
             assert_eq!(results, [Ok(etag.clone())]);
             condition = Precondition::Matches(etag);
         }
@@ -120,21 +128,27 @@ fn listings_are_sorted_pages_without_temporary_files() {
 #[test]
 fn only_a_missing_object_is_not_found() {
     on_shard(async |store, root| {
-        let _cancelled = store.get("a", None).now_or_never();
-        assert_eq!(store.get("a", None).await, Err(StoreError::NotFound));
+        let _cancelled = store.get("a", None, Progress::default()).now_or_never();
+        assert_eq!(
+            store.get("a", None, Progress::default()).await,
+            Err(StoreError::NotFound)
+        );
         fs::File::create(root.join("huge"))
             .unwrap()
             .set_len(OBJECT_BYTES_MAX as u64 + 1)
             .unwrap();
         for key in ["huge", "../bucket/a"] {
             assert!(
-                matches!(store.get(key, None).await, Err(StoreError::Failed(_))),
+                matches!(
+                    store.get(key, None, Progress::default()).await,
+                    Err(StoreError::Failed(_))
+                ),
                 "{key}"
             );
         }
         fs::remove_dir_all(root).unwrap();
         assert!(matches!(
-            store.get("a", None).await,
+            store.get("a", None, Progress::default()).await,
             Err(StoreError::Failed(_))
         ));
         store.list("a", "").await.unwrap_err();

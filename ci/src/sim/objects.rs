@@ -325,7 +325,7 @@ impl SimStore {
 }
 
 impl ObjectStore for SimStore {
-    fn get(&self, key: &str, range: Option<Range<u64>>) -> StoreFuture<(Bytes, ETag)> {
+    fn get(&self, key: &str, range: Option<Range<u64>>, _: Progress) -> StoreFuture<(Bytes, ETag)> {
         self.send(
             Method::Get,
             key,
@@ -351,11 +351,7 @@ impl ObjectStore for SimStore {
         )
     }
 
-    fn put(&self, key: &str, chunks: Vec<Bytes>, condition: Precondition) -> StoreFuture<ETag> {
-        self.put_with_progress(key, chunks, condition, Progress::default())
-    }
-
-    fn put_with_progress(
+    fn put(
         &self,
         key: &str,
         chunks: Vec<Bytes>,

@@ -210,7 +210,7 @@ impl Bucket {
     ) -> Result<(Bytes, ETag), TierError> {
         let store = &self.options()?.store;
         let send = |progress: Progress| {
-            let request = store.get_with_progress(key, range.clone(), progress.clone());
+            let request = store.get(key, range.clone(), progress.clone());
             self.counters.borrow_mut().gets += 1;
             async move { self.finish(request, &progress, STALL_TIMEOUT).await }
         };
@@ -354,7 +354,7 @@ impl Bucket {
             )));
         }
         let store = self.writable_store()?;
-        let request = store.put_with_progress(key, vec![body], condition, progress.clone());
+        let request = store.put(key, vec![body], condition, progress.clone());
         self.counters.borrow_mut().puts += 1;
         let written = self.finish(request, &progress, write_timeout(bytes)).await;
         match written {

@@ -65,31 +65,22 @@ pub enum Precondition {
 ///
 /// An implementation never retries. After any error, a write may have taken effect or may do so later.
 pub trait ObjectStore: Send + Sync {
-    fn get(&self, key: &str, range: Option<Range<u64>>) -> StoreFuture<(Bytes, ETag)>;
-
-    /// Stores the concatenation of `chunks` atomically and durably.
-    fn put(&self, key: &str, chunks: Vec<Bytes>, condition: Precondition) -> StoreFuture<ETag>;
-
-    /// Like [`ObjectStore::get`]. A request that reports its progress does not time out on a slow link.
-    fn get_with_progress(
+    /// A request that reports its `progress` does not time out on a slow link.
+    fn get(
         &self,
         key: &str,
         range: Option<Range<u64>>,
-        _progress: Progress,
-    ) -> StoreFuture<(Bytes, ETag)> {
-        self.get(key, range)
-    }
+        progress: Progress,
+    ) -> StoreFuture<(Bytes, ETag)>;
 
-    /// Like [`ObjectStore::put`], and reports its progress.
-    fn put_with_progress(
+    /// Stores the concatenation of `chunks` atomically and durably.
+    fn put(
         &self,
         key: &str,
         chunks: Vec<Bytes>,
         condition: Precondition,
-        _progress: Progress,
-    ) -> StoreFuture<ETag> {
-        self.put(key, chunks, condition)
-    }
+        progress: Progress,
+    ) -> StoreFuture<ETag>;
 
     /// The first [`KEYS_PER_REQUEST_MAX`] keys below `directory/`, at any depth, that sort after the key `after`, in order. `after` may be
     /// empty.

@@ -4,7 +4,7 @@ use crate::sim::cluster::tiering::checks;
 use crate::sim::cluster::tiering::tests::fixture::*;
 use crate::sim::objects::{Fault, Method};
 use millrace_tier::ObjectStore;
-use millrace_tier::store::Precondition;
+use millrace_tier::store::{Precondition, Progress};
 
 fn with_extent(steps: impl AsyncFnOnce(&mut Site)) {
     scenario(ONE_NODE, async |site| {
@@ -35,7 +35,7 @@ fn detects_a_manifest_that_is_rolled_back() {
         let stale = site.store.objects()[&key].clone();
         site.offload(1, 2).await;
         site.store
-            .put(&key, vec![stale], Precondition::None)
+            .put(&key, vec![stale], Precondition::None, Progress::default())
             .await
             .unwrap();
     });
