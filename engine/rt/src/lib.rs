@@ -33,7 +33,7 @@ pub use inbox::{InboxReceiver, InboxSender, inbox};
 pub use join::join_all;
 pub use net::{DetachedStream, Listener, Peer, Pulse, ReadHalf, TcpStats, TcpStream, WriteHalf};
 pub use shortage::ResourceShortage;
-pub use start::{ShardConfig, ShardThreads, delay_flushes, run_one, run_shards, warm_iopoll};
+pub use start::{ShardConfig, ShardThreads, delay_flushes, run_one, run_shards};
 pub use sync::{Notified, Notify, OneReceiver, OneSender, Permit, Semaphore, oneshot};
 pub use task::suspend_blocking;
 pub use task::{

@@ -4,7 +4,7 @@
 
 use std::future::Future;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use super::real;
@@ -18,7 +18,7 @@ pub struct ShardConfig {
     pub cpu: Option<usize>,
     /// Name of the thread.
     pub name: String,
-    /// Existing directories in which the shard will open files, on any device (see [`warm_iopoll`]).
+    /// Existing directories in which the shard will open files, on any device. The shard probes their devices at startup.
     pub dirs: Vec<PathBuf>,
     /// Ends parked tasks when the shard's function returns, instead of leaking them and the executor. For tests and
     /// tools: a process that exits then does not need it, and it makes each spawn more expensive.
@@ -56,7 +56,7 @@ where
         let f = f.clone();
         real::start_thread(cfg.cpu, &cfg.name, cfg.drain, move || async move {
             for dir in &cfg.dirs {
-                warm_iopoll(dir).await?;
+                real::file::warm(dir).await?;
             }
             Ok(f(cfg.id).await)
         })
@@ -76,10 +76,4 @@ pub fn delay_flushes(delay: Duration) {
 /// When the kernel denies the executor its descriptors or its io_uring.
 pub fn run_one<T>(f: impl Future<Output = T>) -> io::Result<T> {
     real::run_here(f)
-}
-
-/// Probes the device of `dir` for this shard's executor, with a temporary file. Otherwise the first `File::open` on
-/// that device does it.
-pub async fn warm_iopoll(dir: &Path) -> io::Result<()> {
-    real::file::warm(dir).await
 }

@@ -8,6 +8,7 @@ use std::ptr::null_mut;
 use io_uring::IoUring;
 
 use super::IO_MEMORY_BYTES;
+use crate::real::succeeded;
 use crate::{BLOCK, IoBackend};
 
 /// Three rings, each with 16 KiB of queues and the registered buffer, and the ring for small commits.
@@ -77,11 +78,4 @@ fn limit() -> io::Result<libc::rlimit> {
 fn set_limit(limit: libc::rlimit) -> io::Result<()> {
     // SAFETY: `limit` outlives the call.
     succeeded(unsafe { libc::setrlimit(libc::RLIMIT_MEMLOCK, &limit) })
-}
-
-fn succeeded(result: libc::c_int) -> io::Result<()> {
-    match result {
-        0 => Ok(()),
-        _ => Err(io::Error::last_os_error()),
-    }
 }

@@ -31,6 +31,14 @@ impl DirectBuf {
         b
     }
 
+    /// A copy of `bytes` (at least one), padded with zeros to whole blocks.
+    pub fn padded(bytes: &[u8]) -> Self {
+        let mut b = Self::with_len(bytes.len().next_multiple_of(crate::BLOCK));
+        b[..bytes.len()].copy_from_slice(bytes);
+        b[bytes.len()..].fill(0);
+        b
+    }
+
     /// Shortens to `len` bytes, irreversibly.
     pub fn truncate(&mut self, len: usize) {
         assert!(len <= self.0.len(), "a buffer cannot grow");

@@ -17,8 +17,8 @@ use ::glommio::io::{DmaFile, ReadResult};
 use super::super::file::{BLOCK, OpenOptions, Overwritable};
 use super::blocking_write::{require_whole, write_on_thread};
 use super::buf::DirectBuf;
-use super::on_disk;
 use super::pool::Disk;
+use super::{on_disk, succeeded};
 use crate::glommio::relay::relayed;
 use crate::glommio::{self, dsync_ring, io_error, time_slice};
 use crate::tokio::{self, file::PoolFile};
@@ -254,9 +254,7 @@ impl RealFile {
         // SAFETY: an all-zero stat is valid, and fstat fills it for a descriptor that `self` keeps open.
         let st = unsafe {
             let mut st: libc::stat64 = std::mem::zeroed();
-            if libc::fstat64(self.as_raw_fd(), &mut st) != 0 {
-                return Err(io::Error::last_os_error());
-            }
+            succeeded(libc::fstat64(self.as_raw_fd(), &mut st))?;
             st
         };
         Ok(u64::try_from(st.st_size).expect("the kernel reports sizes from zero up"))

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
 use super::super::fs::{DirEntry, Space, Stat, parent, tmp_name};
+use super::succeeded;
 
 /// Only the broker's user may enter a directory, which protects every file in it.
 const DIR_MODE: u32 = 0o700;
@@ -140,10 +141,7 @@ pub(crate) fn sync_dir(path: &Path) -> io::Result<()> {
 pub(crate) fn sync_file_system(path: &Path) -> io::Result<()> {
     let file = File::open(path)?;
     // SAFETY: the descriptor is open during the call.
-    if unsafe { libc::syncfs(file.as_raw_fd()) } != 0 {
-        return Err(io::Error::last_os_error());
-    }
-    Ok(())
+    succeeded(unsafe { libc::syncfs(file.as_raw_fd()) })
 }
 
 pub(crate) fn space(path: &Path) -> io::Result<Space> {
@@ -153,9 +151,7 @@ pub(crate) fn space(path: &Path) -> io::Result<Space> {
     // SAFETY: an all-zero statvfs is valid, and the path is a C string.
     let st = unsafe {
         let mut st: libc::statvfs64 = std::mem::zeroed();
-        if libc::statvfs64(path.as_ptr(), &mut st) != 0 {
-            return Err(io::Error::last_os_error());
-        }
+        succeeded(libc::statvfs64(path.as_ptr(), &mut st))?;
         st
     };
     let (total, free) = match st.f_blocks {
@@ -177,9 +173,7 @@ pub(super) fn file_system_type(file: &impl AsRawFd) -> io::Result<u64> {
     // SAFETY: an all-zero statfs is valid, and the descriptor is open during the call.
     unsafe {
         let mut st: libc::statfs64 = std::mem::zeroed();
-        if libc::fstatfs64(file.as_raw_fd(), &mut st) != 0 {
-            return Err(io::Error::last_os_error());
-        }
+        succeeded(libc::fstatfs64(file.as_raw_fd(), &mut st))?;
         Ok(st.f_type as u64)
     }
 }

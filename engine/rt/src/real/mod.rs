@@ -140,3 +140,11 @@ pub(super) fn join_thread<T: Send + 'static>(t: Thread<T>) -> io::Result<T> {
         ))),
     }
 }
+
+/// The result of a system call that returns 0 or sets `errno`.
+pub(super) fn succeeded(result: libc::c_int) -> io::Result<()> {
+    match result {
+        0 => Ok(()),
+        _ => Err(io::Error::last_os_error()),
+    }
+}

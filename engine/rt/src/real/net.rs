@@ -14,6 +14,7 @@ use std::time::Duration;
 use ::glommio::net::TcpStream as GlommioStream;
 use futures_lite::{AsyncRead, AsyncWrite};
 
+use super::succeeded;
 use crate::glommio::{io_error, readiness};
 use crate::tokio::{self, net::EpollStream};
 use crate::{Peer, TcpStats};
@@ -34,9 +35,7 @@ impl RealListener {
 
     pub(crate) fn from_std(l: StdListener) -> io::Result<Self> {
         // SAFETY: the descriptor is an open listener; a second listen only changes the backlog.
-        if unsafe { libc::listen(l.as_raw_fd(), BACKLOG) } != 0 {
-            return Err(io::Error::last_os_error());
-        }
+        succeeded(unsafe { libc::listen(l.as_raw_fd(), BACKLOG) })?;
         l.set_nonblocking(true)?;
         Ok(RealListener(l))
     }
@@ -199,10 +198,9 @@ impl RealStream {
         let mut len = size_of_val(&info) as libc::socklen_t;
         let out = info.as_mut_ptr().cast();
         // SAFETY: the descriptor is open, and the kernel writes at most `len` bytes.
-        if unsafe { libc::getsockopt(self.fd(), libc::SOL_TCP, libc::TCP_INFO, out, &mut len) } != 0
-        {
-            return Err(io::Error::last_os_error());
-        }
+        succeeded(unsafe {
+            libc::getsockopt(self.fd(), libc::SOL_TCP, libc::TCP_INFO, out, &mut len)
+        })?;
         Ok(TcpStats {
             rtt_ms: info[RTT] / 1_000,
             lost_segments: info[TOTAL_RETRANS].saturating_sub(info[DSACK_DUPS]),
@@ -211,10 +209,7 @@ impl RealStream {
 
     pub(crate) fn shutdown_write(&self) -> io::Result<()> {
         // SAFETY: the descriptor is open.
-        if unsafe { libc::shutdown(self.fd(), libc::SHUT_WR) } != 0 {
-            return Err(io::Error::last_os_error());
-        }
-        Ok(())
+        succeeded(unsafe { libc::shutdown(self.fd(), libc::SHUT_WR) })
     }
 }
 

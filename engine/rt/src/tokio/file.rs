@@ -14,6 +14,7 @@ use crate::real::blocking_write::{retried, write_on_thread};
 use crate::real::file::{Bytes, set_lock};
 use crate::real::open::{enable_direct_io, open_plain};
 use crate::real::pool::Disk;
+use crate::real::succeeded;
 use crate::{DirectBuf, OpenOptions};
 
 /// Each operation holds the descriptor, and so its locks, until the system call returns.
@@ -89,7 +90,8 @@ impl PoolFile {
             0
         };
         // SAFETY: `file` keeps the descriptor open.
-        let allocate = move || check(unsafe { libc::fallocate64(file.as_raw_fd(), mode, 0, len) });
+        let allocate =
+            move || succeeded(unsafe { libc::fallocate64(file.as_raw_fd(), mode, 0, len) });
         self.disk.data.run(move || retried(allocate)).await
     }
 
@@ -104,7 +106,7 @@ impl PoolFile {
             Some(file) => {
                 self.disk
                     .data
-                    .run(move || check(unsafe { libc::close(file.into_raw_fd()) }))
+                    .run(move || succeeded(unsafe { libc::close(file.into_raw_fd()) }))
                     .await
             }
             // A cancelled operation closes the descriptor when it completes.
@@ -120,12 +122,5 @@ impl Drop for PoolFile {
             let _released_by_close_anyway = set_lock(file.as_raw_fd(), libc::F_UNLCK, 0);
             self.disk.data.close_later(file);
         }
-    }
-}
-
-fn check(result: libc::c_int) -> io::Result<()> {
-    match result {
-        0 => Ok(()),
-        _ => Err(io::Error::last_os_error()),
     }
 }

@@ -438,9 +438,7 @@ async fn segment(
         }
         track_producers(&file, walk).await.map_err(failed)?;
         if let (Some(to), false) = (to, bytes.is_empty()) {
-            let mut buf = DirectBuf::with_len(bytes.len().next_multiple_of(BLOCK_BYTES));
-            buf[..bytes.len()].copy_from_slice(&bytes);
-            buf[bytes.len()..].fill(0);
+            let buf = DirectBuf::padded(&bytes);
             to.write(state.bytes, Rc::new(buf)).await.map_err(failed)?;
         }
         state.bytes += bytes.len() as u64;

@@ -169,10 +169,7 @@ impl Digest {
         }
         let body_bytes = (out.len() - PREFIX_BYTES) as u32;
         out[32..CRC_POSITION].copy_from_slice(&body_bytes.to_le_bytes());
-        let mut buf = DirectBuf::with_len(out.len().next_multiple_of(BLOCK_BYTES));
-        buf[..out.len()].copy_from_slice(&out);
-        buf[out.len()..].fill(0);
-        UnplacedDigest(buf)
+        UnplacedDigest(DirectBuf::padded(&out))
     }
 
     /// The size without padding, if `bytes` begin like a digest that this journal wrote at `position`. Only `decode` validates it.

@@ -177,11 +177,7 @@ async fn fill_with_zeros(
 
 /// Zeroes the first `bytes`, which are whole blocks, and flushes them. `hurry` gets the size of each write, and decides on a pause.
 async fn write_zeros(file: &File, bytes: u64, hurry: impl Fn(usize) -> bool) -> io::Result<()> {
-    let zeros_up_to = |bytes: u64| {
-        let mut zeros = DirectBuf::with_len(IO_BYTES_MAX.min(bytes as usize));
-        zeros.fill(0);
-        Rc::new(zeros)
-    };
+    let zeros_up_to = |bytes: u64| Rc::new(DirectBuf::zeroed(IO_BYTES_MAX.min(bytes as usize)));
     let (mut zeros, mut position) = (zeros_up_to(bytes), 0);
     while position < bytes {
         if bytes - position < zeros.len() as u64 {

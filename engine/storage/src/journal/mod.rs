@@ -526,8 +526,7 @@ impl Journal {
             let mut state = self.state.borrow_mut();
             state.needs_idle_marker = false;
             if state.open.is_none() && state.sealed.is_empty() {
-                let mut buf = DirectBuf::with_len(rt::BLOCK);
-                buf.fill(0);
+                let buf = DirectBuf::zeroed(rt::BLOCK);
                 let hasher = self.id.body_hasher();
                 state.open = Some(OpenCommit {
                     buf,

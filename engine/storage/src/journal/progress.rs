@@ -41,8 +41,7 @@ impl Progress {
     }
 
     fn encode(self, id: JournalId) -> DirectBuf {
-        let mut block = DirectBuf::with_len(rt::BLOCK);
-        block.fill(0);
+        let mut block = DirectBuf::zeroed(rt::BLOCK);
         block[..4].copy_from_slice(&MAGIC.to_le_bytes());
         block[4..12].copy_from_slice(&self.sequence.0.to_le_bytes());
         block[12..RECORD_BYTES].copy_from_slice(&self.file.to_le_bytes());

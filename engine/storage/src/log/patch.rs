@@ -310,9 +310,7 @@ impl<'a> SegmentRepair<'a> {
         )
         .await?;
         let (size, modified_ms) = (file.size().await?, rt::fs::modified_ms(&path).await?);
-        let mut buf = DirectBuf::with_len(bytes.len().next_multiple_of(BLOCK_BYTES));
-        buf[..bytes.len()].copy_from_slice(bytes);
-        buf[bytes.len()..].fill(0);
+        let buf = DirectBuf::padded(bytes);
         file.write_at(Rc::new(buf), position).await?;
         if is_padded && size <= end && !may_grow {
             file.truncate(end).await?;

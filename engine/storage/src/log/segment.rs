@@ -422,9 +422,7 @@ impl SegmentFiles {
                 encode_checksums(self.base, page, first),
             )
         };
-        let mut buf = DirectBuf::with_len(bytes.len().next_multiple_of(BLOCK_BYTES));
-        buf[..bytes.len()].copy_from_slice(&bytes);
-        buf[bytes.len()..].fill(0);
+        let buf = DirectBuf::padded(&bytes);
         let file = self.open_checksum_file().await?;
         file.write_at(Rc::new(buf), start).await?;
         self.checksums_written.set(count);
@@ -558,9 +556,8 @@ impl SegmentFiles {
 
     /// Restores the start of a possibly torn block from bytes that the journal kept.
     pub async fn restore_block(&self, position: u64, bytes: &[u8]) -> io::Result<()> {
-        let mut buf = DirectBuf::with_len(BLOCK_BYTES);
+        let mut buf = DirectBuf::zeroed(BLOCK_BYTES);
         buf[..bytes.len()].copy_from_slice(bytes);
-        buf[bytes.len()..].fill(0);
         self.write(position, Rc::new(buf)).await?;
         self.write_all_checksums().await?;
         self.sync().await

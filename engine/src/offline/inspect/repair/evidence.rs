@@ -6,7 +6,7 @@
 use millrace_base::unreadable::LossyFile;
 use millrace_rt::fs::unless_missing;
 use millrace_rt::{self as rt, DirectBuf, File, OpenOptions};
-use millrace_types::limits::{BLOCK_BYTES, IO_BYTES_MAX};
+use millrace_types::limits::IO_BYTES_MAX;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -83,9 +83,7 @@ impl Evidence {
             if bytes.is_empty() {
                 break;
             }
-            let mut buf = DirectBuf::with_len(bytes.len().next_multiple_of(BLOCK_BYTES));
-            buf[..bytes.len()].copy_from_slice(&bytes);
-            buf[bytes.len()..].fill(0);
+            let buf = DirectBuf::padded(&bytes);
             to.write_at(Rc::new(buf), position).await?;
             position += bytes.len() as u64;
             if bytes.len() < IO_BYTES_MAX {

@@ -14,7 +14,7 @@ use crate::log::state::SegmentState;
 use millrace_records::BatchHeader;
 use millrace_rt::{self as rt, DirectBuf};
 use millrace_types::Offset;
-use millrace_types::limits::{BLOCK_BYTES, IO_BYTES_MAX};
+use millrace_types::limits::IO_BYTES_MAX;
 use std::io;
 use std::path::Path;
 use std::rc::Rc;
@@ -136,9 +136,7 @@ impl<'a> SegmentBuilder<'a> {
     /// Writes the first `bytes` of `buffered`.
     async fn write(&mut self, bytes: usize) -> io::Result<()> {
         let position = self.bytes - self.buffered.len() as u64;
-        let mut buf = DirectBuf::with_len(bytes.next_multiple_of(BLOCK_BYTES));
-        buf[..bytes].copy_from_slice(&self.buffered[..bytes]);
-        buf[bytes..].fill(0);
+        let buf = DirectBuf::padded(&self.buffered[..bytes]);
         self.buffered.drain(..bytes);
         let Some(throttle) = self.throttle else {
             return self.files.write(position, Rc::new(buf)).await;

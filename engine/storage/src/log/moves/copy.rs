@@ -352,9 +352,7 @@ async fn create_file(path: &Path) -> Result<File, MoveError> {
 }
 
 async fn write_padded(file: &File, position: u64, bytes: &[u8]) -> Result<(), MoveError> {
-    let mut buf = DirectBuf::with_len(bytes.len().next_multiple_of(BLOCK_BYTES));
-    buf[..bytes.len()].copy_from_slice(bytes);
-    buf[bytes.len()..].fill(0);
+    let buf = DirectBuf::padded(bytes);
     file.write_at(Rc::new(buf), position)
         .await
         .map_err(MoveError::Destination)
