@@ -57,34 +57,19 @@ enum OneOrMany {
     Many(Vec<String>),
 }
 
-/// `NAME=VALUE`.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct NameValue {
-    pub name: String,
-    pub value: String,
+fn name_value(text: &str) -> Result<(String, String), String> {
+    let wrong = || format!("`{text}` is not NAME=VALUE; for example num.partitions=3");
+    let split = text
+        .split_once('=')
+        .filter(|(name, _)| !name.trim().is_empty());
+    let (name, value) = split.ok_or_else(wrong)?;
+    Ok((name.trim().to_string(), value.trim().to_string()))
 }
 
-impl FromStr for NameValue {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<NameValue, String> {
-        let wrong = || format!("`{text}` is not NAME=VALUE; for example num.partitions=3");
-        let (name, value) = text.split_once('=').ok_or_else(wrong)?;
-        let name = name.trim();
-        if name.is_empty() {
-            return Err(wrong());
-        }
-        Ok(NameValue {
-            name: name.to_string(),
-            value: value.trim().to_string(),
-        })
-    }
-}
-
-/// One or more of them, separated by semicolons or line breaks. A value may contain both: only what looks like the name of a
+/// One or more `NAME=VALUE`, separated by semicolons or line breaks. A value may contain both: only what looks like the name of a
 /// setting begins the next one.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct NameValues(pub Vec<NameValue>);
+pub struct NameValues(pub Vec<(String, String)>);
 
 impl FromStr for NameValues {
     type Err = String;
@@ -102,7 +87,7 @@ impl FromStr for NameValues {
                 }
             }
         }
-        let pairs = parts.iter().map(|part| part.parse());
+        let pairs = parts.iter().map(|part| name_value(part));
         pairs.collect::<Result<_, _>>().map(NameValues)
     }
 }
@@ -146,7 +131,11 @@ pub fn name_values<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Vec<Name
     Ok(vec![NameValues(pairs)])
 }
 
-fn flatten(prefix: &str, table: &toml::Table, pairs: &mut Vec<NameValue>) -> Result<(), String> {
+fn flatten(
+    prefix: &str,
+    table: &toml::Table,
+    pairs: &mut Vec<(String, String)>,
+) -> Result<(), String> {
     for (key, value) in table {
         let name = format!("{prefix}{key}");
         let value = match value {
@@ -165,7 +154,7 @@ fn flatten(prefix: &str, table: &toml::Table, pairs: &mut Vec<NameValue>) -> Res
                 "{name} takes a string, a number, a boolean or a list of those"
             ));
         };
-        pairs.push(NameValue { name, value });
+        pairs.push((name, value));
     }
     Ok(())
 }
@@ -245,11 +234,7 @@ mod tests {
 
     #[test]
     fn a_semicolon_ends_a_setting_only_before_the_next_one() {
-        let read = |text: &str| {
-            let read = text.parse::<NameValues>().map(|all| all.0);
-            let pairs = read.map(|all| all.into_iter().map(|one| (one.name, one.value)));
-            pairs.map(|pairs| pairs.collect::<Vec<_>>())
-        };
+        let read = |text: &str| text.parse::<NameValues>().map(|all| all.0);
         let pair = |name: &str, value: &str| (name.to_string(), value.to_string());
         let users = "User:CN=a,O=b;User:c";
         assert_eq!(

@@ -1,7 +1,7 @@
 //! The defaults of `--dev`: a small broker for tests. Durability is unchanged.
 
 use super::{MEMORY_PER_SHARD_BYTES_MIN, Settings};
-use crate::units::{NameValue, NameValues};
+use crate::units::NameValues;
 use millrace_engine::api::{EngineConfig, SmallParts};
 use millrace_plumbing::byte_size::ByteSize;
 
@@ -14,17 +14,14 @@ pub(super) fn apply(settings: &mut Settings) -> bool {
     // A batch has to fit into a journal file.
     let mut set = settings.set.iter().flat_map(|pairs| &pairs.0);
     let has_small_journal =
-        settings.memory.is_none() && !set.any(|pair| pair.name == "message.max.bytes");
+        settings.memory.is_none() && !set.any(|(name, _)| name == "message.max.bytes");
     let cpus = settings.cpus.as_ref().map_or(1, |cpus| cpus.0.len());
     let shards = *settings.shards.get_or_insert(cpus) as u64;
     let memory = MEMORY_BYTES.max(shards.saturating_mul(MEMORY_PER_SHARD_BYTES_MIN));
     settings.memory.get_or_insert(ByteSize(memory));
     settings.disk_reserve.get_or_insert(ByteSize(0));
     settings.segment_pool_bytes.get_or_insert(ByteSize(0));
-    let no_delay = NameValue {
-        name: "group.initial.rebalance.delay.ms".into(),
-        value: "0".into(),
-    };
+    let no_delay = ("group.initial.rebalance.delay.ms".into(), "0".into());
     settings.set.insert(0, NameValues(vec![no_delay]));
     has_small_journal
 }

@@ -2,7 +2,7 @@
 
 use super::Settings;
 use crate::failure::Failure;
-use crate::units::{NameValue, NameValues};
+use crate::units::NameValues;
 use crate::user_input::visible_lines;
 use millrace_meta::config::broker_config_def;
 use millrace_plumbing::properties;
@@ -47,7 +47,6 @@ pub(super) fn read_file(path: &Path) -> Result<Settings, Failure> {
         return toml;
     }
     let pairs = properties::parse(&bytes).map_err(failed)?.into_iter();
-    let pairs = pairs.map(|(name, value)| NameValue { name, value });
     Ok(Settings {
         set: vec![NameValues(pairs.collect())],
         ..Settings::default()

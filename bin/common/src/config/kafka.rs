@@ -5,7 +5,7 @@ use super::{Settings, data_dirs};
 use crate::failure::Failure;
 use crate::host::ports::host_name;
 use crate::listener::{self, NamedAddress, Protocol};
-use crate::units::{NameValue, NameValues, peer_address};
+use crate::units::{NameValues, peer_address};
 use crate::user_input::IN_USE;
 use millrace_meta::config::{check_fixed, startup_warnings};
 use millrace_meta::{ConfigError, Overrides};
@@ -28,7 +28,7 @@ const ZOOKEEPER_AUTHORIZERS: [&str; 2] = [
 fn take_set(settings: &mut Settings) -> Overrides {
     let pairs = settings.set.drain(..).flat_map(|some| some.0);
     pairs
-        .map(|NameValue { name, value }| (listener::as_named(name), value))
+        .map(|(name, value)| (listener::as_named(name), value))
         .collect()
 }
 
@@ -36,10 +36,7 @@ fn take_set(settings: &mut Settings) -> Overrides {
 pub(super) fn resolve_placeholders(settings: &mut Settings) -> Vec<String> {
     let mut set = take_set(settings);
     let unresolved = config_providers::resolve(&mut set);
-    let pairs = set
-        .into_iter()
-        .map(|(name, value)| NameValue { name, value });
-    settings.set = vec![NameValues(pairs.collect())];
+    settings.set = vec![NameValues(set.into_iter().collect())];
     unresolved
 }
 

@@ -340,7 +340,8 @@ fn settings_may_be_on_separate_lines() {
         "sasl.jaas.config=M required\n  debug=true\n  user_a.b=\"c\"",
         "super.users=User:a;User:b",
     ];
-    let expected = settings.map(|one| one.parse().unwrap());
+    let pairs = settings.map(|one| one.split_once('=').unwrap());
+    let expected = pairs.map(|(name, value)| (name.to_owned(), value.to_owned()));
     for separator in ["\n", "\r\n", ";\n", "\n\n  # a comment\n  ", ";"] {
         let parsed: crate::units::NameValues =
             format!("\n{}\n", settings.join(separator)).parse().unwrap();

@@ -23,7 +23,7 @@ use super::data_dirs::holds_data;
 use super::report::Report;
 use super::{Config, Settings};
 use crate::failure::Failure;
-use crate::units::{NameValue, NameValues};
+use crate::units::NameValues;
 use millrace_meta::Overrides;
 use millrace_plumbing::input;
 use std::path::{Path, PathBuf};
@@ -143,20 +143,12 @@ fn check_not_overridden<'a>(
 
 /// The broker settings so far. The last value of a name counts.
 fn merged(settings: &Settings) -> Overrides {
-    let pairs = settings
-        .set
-        .iter()
-        .flat_map(|pairs| pairs.0.iter().cloned());
-    pairs.map(|pair| (pair.name, pair.value)).collect()
+    let lists = settings.set.iter();
+    lists.flat_map(|pairs| pairs.0.clone()).collect()
 }
 
 fn pairs(settings: Overrides) -> NameValues {
-    let pairs = settings.into_iter();
-    NameValues(
-        pairs
-            .map(|(name, value)| NameValue { name, value })
-            .collect(),
-    )
+    NameValues(settings.into_iter().collect())
 }
 
 fn read_bounded(path: &Path) -> Result<Vec<u8>, String> {
