@@ -143,22 +143,9 @@ struct Remove {
     bootstrap: Bootstrap,
 }
 
-const OPERATIONS: [Operation; 14] = [
-    Operation::All,
-    Operation::Read,
-    Operation::Write,
-    Operation::Create,
-    Operation::Delete,
-    Operation::Alter,
-    Operation::Describe,
-    Operation::ClusterAction,
-    Operation::DescribeConfigs,
-    Operation::AlterConfigs,
-    Operation::IdempotentWrite,
-    Operation::CreateTokens,
-    Operation::DescribeTokens,
-    Operation::TwoPhaseCommit,
-];
+fn operations() -> impl Iterator<Item = Operation> {
+    (0..=i8::MAX).filter_map(codes::operation)
+}
 
 /// The word for an operation: `describe-configs`.
 fn word(operation: Operation) -> String {
@@ -175,10 +162,9 @@ fn word(operation: Operation) -> String {
 /// Also accepts Kafka's spellings: `DescribeConfigs` and `DESCRIBE_CONFIGS`.
 fn operation(text: &str) -> Result<Operation, String> {
     let letters = text.replace(['-', '_'], "");
-    let mut all = OPERATIONS.into_iter();
-    let found = all.find(|one| format!("{one:?}").eq_ignore_ascii_case(&letters));
+    let found = operations().find(|one| format!("{one:?}").eq_ignore_ascii_case(&letters));
     found.ok_or_else(|| {
-        let words = OPERATIONS.map(word).join(", ");
+        let words = Vec::from_iter(operations().map(word)).join(", ");
         format!("expected one of {words}")
     })
 }
@@ -450,7 +436,7 @@ mod tests {
             assert_eq!(operation(spelling), Ok(Operation::AlterConfigs));
         }
         assert!(operation("consume").unwrap_err().contains("read, write"));
-        for one in OPERATIONS {
+        for one in operations() {
             assert_eq!(operation(&word(one)), Ok(one));
         }
     }

@@ -3,7 +3,7 @@
 //! Holds the data directory lock, and exits with a non-zero code if corruption remains.
 
 use super::{DirArgs, verify};
-use millrace_common::command::output::{Output, json_lines};
+use millrace_common::command::output::{Output, print_as};
 use millrace_common::failure::Failure;
 use millrace_engine::offline::inspect::repair::{
     AcceptLoss, Consent, RepairError, Repaired, repair,
@@ -104,11 +104,9 @@ pub fn run(args: Args) -> Result<(), Failure> {
         }
         })?;
     drop(progress);
-    if args.output.json {
-        print_json(&repaired).map_err(Failure::output)?;
-    } else {
-        print(&repaired, &node.others).map_err(Failure::output)?;
-    }
+    print_as(args.output.json, objects(&repaired), |out| {
+        print(&repaired, &node.others, out)
+    })?;
     if !repaired.left.is_empty() {
         return Err(
             Failure::new(format!("{} is still corrupt", dirs.data.display()))
@@ -118,22 +116,18 @@ pub fn run(args: Args) -> Result<(), Failure> {
     Ok(())
 }
 
-fn print_json(repaired: &Repaired) -> io::Result<()> {
+fn objects(repaired: &Repaired) -> Vec<serde_json::Value> {
     let evidence = repaired.evidence.as_ref().map(|dir| dir.to_string_lossy());
     let done = repaired
         .done
         .iter()
         .map(|line| json!({"type": "repaired", "message": line, "evidence": evidence}));
     let left = repaired.left.iter().map(verify::finding_object);
-    json_lines(
-        &mut io::stdout(),
-        done.chain(left)
-            .chain([verify::summary_object(&repaired.summary)]),
-    )
+    let summary = verify::summary_object(&repaired.summary);
+    done.chain(left).chain([summary]).collect()
 }
 
-fn print(repaired: &Repaired, other_data_dirs: &[PathBuf]) -> io::Result<()> {
-    let mut out = io::stdout().lock();
+fn print(repaired: &Repaired, other_data_dirs: &[PathBuf], out: &mut impl Write) -> io::Result<()> {
     for line in &repaired.done {
         writeln!(out, "repaired: {line}")?;
     }
@@ -152,13 +146,12 @@ fn print(repaired: &Repaired, other_data_dirs: &[PathBuf]) -> io::Result<()> {
         }
     }
     for finding in &repaired.left {
-        verify::print(&mut out, finding)?;
+        verify::print(out, finding)?;
     }
     if repaired.done.is_empty() && repaired.left.is_empty() {
         writeln!(out, "no corruption found")?;
     }
-    writeln!(out, "{}", verify::summary_line(&repaired.summary))?;
-    out.flush()
+    writeln!(out, "{}", verify::summary_line(&repaired.summary))
 }
 
 #[cfg(test)]
