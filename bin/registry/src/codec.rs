@@ -196,12 +196,12 @@ impl Codec {
     }
 
     fn encode_json(&self, json: &str, message: Option<&str>) -> Result<Bytes> {
-        let encode = if self.takes_avro_json {
-            Schema::encode_avro_json
+        let json = json.trim_start_matches('\u{feff}');
+        let payload = if self.takes_avro_json {
+            self.schema.encode_avro_json(json, message)
         } else {
-            Schema::encode
+            self.schema.encode(json, message)
         };
-        let payload = encode(&self.schema, json.trim_start_matches('\u{feff}'), message);
         let payload = payload.map_err(|error| self.mismatch(error))?;
         Ok([&[0][..], &self.id.to_be_bytes(), &payload].concat().into())
     }

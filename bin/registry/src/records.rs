@@ -6,7 +6,6 @@ use millrace_schema::Format;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 pub type Guid = [u8; 16];
 
@@ -216,10 +215,6 @@ impl Content {
     /// The size of everything but the schema, as JSON.
     pub fn attachment_bytes(&self) -> usize {
         json_text(&(&self.references, &self.metadata, &self.rule_set)).len()
-    }
-
-    pub fn shared_text(&self) -> Arc<str> {
-        self.schema.as_str().into()
     }
 }
 

@@ -72,7 +72,7 @@ impl<'a> Closure<'a> {
             self.add(version.context(), &version.content)?;
             self.dependencies.push(Dependency {
                 name: reference.name.clone(),
-                text: version.content.shared_text(),
+                text: version.content.schema.as_str().into(),
             });
         }
         Ok(())

@@ -15,7 +15,7 @@ use avro::AvroSchema;
 use json::JsonSchema;
 use protobuf::ProtobufSchema;
 use serde::{Deserialize, Serialize};
-use types::{Dependency, FieldKind, FieldType, ParsedSchema, SchemaError};
+use types::{Dependency, ParsedSchema, SchemaError};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "UPPERCASE")]
@@ -62,52 +62,22 @@ enum Parsed {
     Protobuf(Box<ProtobufSchema>),
 }
 
-/// A schema of any format. [`ParsedSchema`] describes the methods.
+/// A schema of any format. Dereferences to its [`ParsedSchema`].
 pub struct Schema(Parsed);
 
-macro_rules! dispatch {
-    ($schema:ident.$($call:tt)*) => {
-        match &$schema.0 {
-            Parsed::Avro(schema) => schema.$($call)*,
-            Parsed::Json(schema) => schema.$($call)*,
-            Parsed::Protobuf(schema) => schema.$($call)*,
+impl std::ops::Deref for Schema {
+    type Target = dyn ParsedSchema;
+
+    fn deref(&self) -> &Self::Target {
+        match &self.0 {
+            Parsed::Avro(schema) => &**schema,
+            Parsed::Json(schema) => &**schema,
+            Parsed::Protobuf(schema) => &**schema,
         }
-    };
+    }
 }
 
 impl Schema {
-    pub fn validate(&self) -> Result<(), SchemaError> {
-        dispatch!(self.validate())
-    }
-
-    pub fn canonical(&self) -> String {
-        dispatch!(self.canonical())
-    }
-
-    pub fn normalized(&self) -> String {
-        dispatch!(self.normalized())
-    }
-
-    pub fn formatted(&self, format: &str) -> Option<String> {
-        dispatch!(self.formatted(format))
-    }
-
-    pub fn decode(&self, payload: &[u8]) -> Result<String, SchemaError> {
-        dispatch!(self.decode(payload))
-    }
-
-    pub fn field_type(&self, name: &str, message: Option<&str>) -> Result<FieldType, SchemaError> {
-        dispatch!(self.field_type(name, message))
-    }
-
-    pub fn root_kind(&self) -> Result<Option<FieldKind>, SchemaError> {
-        dispatch!(self.root_kind())
-    }
-
-    pub fn encode(&self, json: &str, message: Option<&str>) -> Result<Vec<u8>, SchemaError> {
-        dispatch!(self.encode(json, message))
-    }
-
     /// Like `encode`, but an Avro decimal may also be a string of its bytes and floats round, as in Avro's JSON encoding.
     pub fn encode_avro_json(
         &self,

@@ -19,6 +19,12 @@ pub const STACK_BYTES: usize = 16 << 20;
 #[error("{0}")]
 pub struct SchemaError(pub String);
 
+pub(crate) type Result<T, E = SchemaError> = std::result::Result<T, E>;
+
+pub(crate) fn fail<T>(text: impl Into<String>) -> Result<T> {
+    Err(SchemaError(text.into()))
+}
+
 /// A referenced schema. Lists of these have the transitive references, each after those that it needs.
 #[derive(Clone, Debug)]
 pub struct Dependency {
@@ -69,15 +75,19 @@ impl FieldKind {
 }
 
 /// A parsed schema. No method panics, reads a file or opens a connection, and each takes bounded time and memory.
-pub trait ParsedSchema: Sized + Send + Sync {
+pub trait ParsedSchema: Send + Sync {
     /// Accepts whatever another registry may have stored.
-    fn parse(text: &str, dependencies: &[Dependency]) -> Result<Self, SchemaError>;
+    fn parse(text: &str, dependencies: &[Dependency]) -> Result<Self>
+    where
+        Self: Sized;
 
     /// The names under which `RecordNameStrategy` registers the schema. Needs no references, and at most 1 MiB of stack.
-    fn record_names(text: &str) -> Result<Vec<String>, SchemaError>;
+    fn record_names(text: &str) -> Result<Vec<String>>
+    where
+        Self: Sized;
 
     /// The further checks that a new schema must pass.
-    fn validate(&self) -> Result<(), SchemaError>;
+    fn validate(&self) -> Result<()>;
 
     /// The text that is stored and compared. Parsing it again gives the same text.
     fn canonical(&self) -> String;
@@ -89,17 +99,19 @@ pub trait ParsedSchema: Sized + Send + Sync {
     fn formatted(&self, format: &str) -> Option<String>;
 
     /// Why this schema cannot read what `writer` wrote; empty if it can.
-    fn incompatibilities(&self, writer: &Self) -> Result<Vec<String>, SchemaError>;
+    fn incompatibilities(&self, writer: &Self) -> Result<Vec<String>>
+    where
+        Self: Sized;
 
     /// Converts the bytes that follow the schema ID to JSON on one line.
-    fn decode(&self, payload: &[u8]) -> Result<String, SchemaError>;
+    fn decode(&self, payload: &[u8]) -> Result<String>;
 
     /// Describes a top-level field of the records that `encode` takes.
-    fn field_type(&self, name: &str, message: Option<&str>) -> Result<FieldType, SchemaError>;
+    fn field_type(&self, name: &str, message: Option<&str>) -> Result<FieldType>;
 
     /// What an entire key or value takes; `None` if the schema declares no type.
-    fn root_kind(&self) -> Result<Option<FieldKind>, SchemaError>;
+    fn root_kind(&self) -> Result<Option<FieldKind>>;
 
     /// The inverse of `decode`. `message` selects a Protobuf message other than the first.
-    fn encode(&self, json: &str, message: Option<&str>) -> Result<Vec<u8>, SchemaError>;
+    fn encode(&self, json: &str, message: Option<&str>) -> Result<Vec<u8>>;
 }

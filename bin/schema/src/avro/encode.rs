@@ -2,6 +2,8 @@
 
 use std::collections::HashMap;
 
+use prost_reflect::prost::encoding::encode_varint;
+
 use super::decimal::{Decimal, looks_like_base64, looks_like_number};
 use super::json::{self, Json, Object};
 use super::limits::{self, DECIMAL_BYTES_MAX, VALUES_MAX};
@@ -86,12 +88,7 @@ impl<'a> Encoder<'a> {
     }
 
     fn long(&mut self, value: i64) {
-        let mut zigzag = ((value << 1) ^ (value >> 63)) as u64;
-        while zigzag >= 0x80 {
-            self.out.push(zigzag as u8 | 0x80);
-            zigzag >>= 7;
-        }
-        self.out.push(zigzag as u8);
+        encode_varint(((value << 1) ^ (value >> 63)) as u64, &mut self.out);
     }
 
     fn sized(&mut self, bytes: &[u8]) {

@@ -15,15 +15,9 @@ mod tests;
 mod validate;
 
 use crate::exact::{json, number, path};
-use crate::types::{Dependency, FieldKind, FieldType, ParsedSchema, SchemaError};
+use crate::types::{Dependency, FieldKind, FieldType, ParsedSchema, Result, SchemaError, fail};
 use model::Model;
 use print::{Form, print};
-
-type Result<T, E = SchemaError> = std::result::Result<T, E>;
-
-fn fail<T>(text: impl Into<String>) -> Result<T> {
-    Err(SchemaError(text.into()))
-}
 
 /// An Avro schema together with the types that it references.
 #[derive(Debug)]

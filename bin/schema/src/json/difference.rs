@@ -101,7 +101,7 @@ impl Change {
 
     fn explain(self, writer: &str, reader: &str) -> String {
         match self {
-            Self::TypeChanged => {
+            Self::TypeChanged | Self::Changed | Self::CombinedTypeChanged => {
                 format!("the reader has {reader} where the writer has {writer}")
             }
             Self::TypeNarrowed => {
@@ -115,9 +115,6 @@ impl Change {
             }
             Self::Decreased => {
                 format!("the reader lowers the writer's {writer} to {reader}")
-            }
-            Self::Changed => {
-                format!("the reader has {reader} where the writer has {writer}")
             }
             Self::Expanded => {
                 format!("the reader's {reader} rejects some multiples of the writer's {writer}")
@@ -134,9 +131,6 @@ impl Change {
                 format!("the reader's {reader} does not cover the writer's {writer}")
             }
             Self::NotTypeExtended => "the reader excludes values that the writer allows".into(),
-            Self::CombinedTypeChanged => {
-                format!("the reader has {reader} where the writer has {writer}")
-            }
             Self::CombinedTypeSubschemasChanged => {
                 "not every alternative or constraint of the writer has a compatible one in \
                  the reader"
@@ -162,13 +156,8 @@ impl Change {
                  value; make it optional or give it a `default`, and {OPEN_ADVICE}"
                 )
             }
-            Self::RequiredPropertyWithDefaultAddedToOpenContentModel => {
-                format!(
-                    "the reader adds a property that the writer's open object may already fill \
-                 with any value; {OPEN_ADVICE}"
-                )
-            }
-            Self::OptionalPropertyAddedToOpenContentModel => {
+            Self::RequiredPropertyWithDefaultAddedToOpenContentModel
+            | Self::OptionalPropertyAddedToOpenContentModel => {
                 format!(
                     "the reader adds a property that the writer's open object may already fill \
                  with any value; {OPEN_ADVICE}"

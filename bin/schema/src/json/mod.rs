@@ -27,14 +27,12 @@ use crate::budget::Budget;
 use crate::tree::excerpt;
 use crate::types::{
     CLOSURE_BYTES_MAX, DECODED_BYTES_MAX, Dependency, FieldKind, FieldType, ParsedSchema,
-    REFERENCES_MAX, SchemaError, TEXT_BYTES_MAX,
+    REFERENCES_MAX, Result, SchemaError, TEXT_BYTES_MAX, fail,
 };
 use difference::Policy;
 use graph::Graph;
 use limits::within;
 use text::{Json, Style};
-
-type Result<T> = std::result::Result<T, SchemaError>;
 
 /// A JSON Schema with the schemas that it references.
 pub struct JsonSchema {
@@ -63,9 +61,7 @@ fn parse_document(values: &mut Budget, text: &str) -> Result<Json> {
     within(text.len(), TEXT_BYTES_MAX, "bytes in a schema")?;
     let json = text::parse(&text::compact(text)?, values)?;
     if !json.is_schema() {
-        return Err(SchemaError(
-            "a JSON Schema must be an object or a boolean".into(),
-        ));
+        return fail("a JSON Schema must be an object or a boolean");
     }
     Ok(json)
 }

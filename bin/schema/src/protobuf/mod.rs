@@ -30,10 +30,9 @@ use self::link::Linked;
 use self::print::{Style, print};
 use crate::budget::Budget;
 use crate::types::{
-    CLOSURE_BYTES_MAX, Dependency, FieldKind, FieldType, ParsedSchema, REFERENCES_MAX, SchemaError,
+    CLOSURE_BYTES_MAX, Dependency, FieldKind, FieldType, ParsedSchema, REFERENCES_MAX, Result,
+    SchemaError, fail,
 };
-
-type Result<T> = std::result::Result<T, SchemaError>;
 
 /// A proto2 or proto3 file with its imports.
 pub struct ProtobufSchema {
@@ -171,10 +170,6 @@ impl ParsedSchema for ProtobufSchema {
 
 fn invalid(error: impl std::fmt::Display) -> SchemaError {
     SchemaError(error.to_string())
-}
-
-fn fail<T>(message: impl Into<String>) -> Result<T> {
-    Err(SchemaError(message.into()))
 }
 
 fn qualify(scope: &str, name: &str) -> String {

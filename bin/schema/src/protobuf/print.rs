@@ -359,16 +359,12 @@ impl Printer {
                 texts.push(format!("{name} = {}", option_value(option)?));
             }
         }
-        Ok(self.order_options(texts))
-    }
-
-    fn order_options(&self, options: Vec<String>) -> Vec<String> {
-        self.order(options, |text| {
+        Ok(self.order(texts, |text| {
             text.trim_start_matches('(')
                 .split([' ', ')'])
                 .next()
                 .map(str::to_owned)
-        })
+        }))
     }
 
     fn option_statements(&self, options: &[UninterpretedOption]) -> Result<String> {
