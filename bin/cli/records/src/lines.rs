@@ -9,13 +9,10 @@ use std::os::fd::AsFd;
 /// A longer line is rejected; brokers take about 1 MiB unless told otherwise.
 const LINE_BYTES_MAX: usize = 64 << 20;
 
-/// Lines are read ahead in pieces of at most this many bytes, or one line.
-const PIECE_BYTES: usize = 256 << 10;
+const BUFFER_BYTES: usize = 256 << 10;
 
 /// How far the input is searched for an LF before a CR counts as a line ending.
 const DETECTION_BYTES: u64 = 1 << 20;
-
-pub type LineChunk = Result<Vec<Vec<u8>>, String>;
 
 /// The size of the file that a standard stream is redirected to; `None` for a pipe or a terminal.
 pub fn file_size(stream: impl AsFd) -> Option<u64> {
@@ -24,30 +21,24 @@ pub fn file_size(stream: impl AsFd) -> Option<u64> {
     metadata.is_file().then_some(metadata.len())
 }
 
-/// Passes the lines to `take` until that returns false, the input ends, or there is an error.
-pub fn split(mut input: impl BufRead, mut take: impl FnMut(LineChunk) -> bool) {
+/// Yields the lines without their endings. The caller stops at the first error.
+pub fn split(
+    mut input: impl BufRead,
+) -> Result<impl Iterator<Item = Result<Vec<u8>, String>>, String> {
     let mut head = Vec::new();
-    if let Err(error) = (&mut input)
+    (&mut input)
         .take(DETECTION_BYTES)
         .read_until(b'\n', &mut head)
-    {
-        take(Err(unreadable(error)));
-        return;
-    }
+        .map_err(unreadable)?;
     // The last CR may be the first half of a CRLF.
     let is_cr = head
         .split_last()
         .is_some_and(|(last, rest)| *last != b'\n' && rest.contains(&b'\r'));
     let ending = if is_cr { b'\r' } else { b'\n' };
-    let mut input = BufReader::with_capacity(PIECE_BYTES, Cursor::new(head).chain(input));
-    let mut piece = read_chunk(&mut input, ending).and_then(strip_bom);
-    while !piece.as_ref().is_ok_and(Vec::is_empty) {
-        let is_error = piece.is_err();
-        if !take(piece) || is_error {
-            return;
-        }
-        piece = read_chunk(&mut input, ending);
-    }
+    let mut input = BufReader::with_capacity(BUFFER_BYTES, Cursor::new(head).chain(input));
+    let mut lines = std::iter::from_fn(move || read_line(&mut input, ending).transpose()).fuse();
+    let first = lines.next().map(|line| line.and_then(strip_bom));
+    Ok(first.into_iter().chain(lines))
 }
 
 fn unreadable(error: io::Error) -> String {
@@ -55,11 +46,8 @@ fn unreadable(error: io::Error) -> String {
 }
 
 /// Removes a leading byte order mark, which is not part of the first key or value.
-fn strip_bom(mut lines: Vec<Vec<u8>>) -> LineChunk {
+fn strip_bom(mut first: Vec<u8>) -> Result<Vec<u8>, String> {
     const UTF8: &[u8] = b"\xef\xbb\xbf";
-    let Some(first) = lines.first_mut() else {
-        return Ok(lines);
-    };
     if first.starts_with(UTF8) {
         first.drain(..UTF8.len());
     }
@@ -71,42 +59,36 @@ fn strip_bom(mut lines: Vec<Vec<u8>>) -> LineChunk {
                 .to_string(),
         );
     }
-    Ok(lines)
+    Ok(first)
 }
 
-/// Lines that are there without waiting for more, at least one; none at the end of the input.
-fn read_chunk<R: Read>(input: &mut BufReader<R>, ending: u8) -> LineChunk {
-    let mut lines = Vec::new();
-    loop {
-        let mut line = Vec::new();
-        let got = (&mut *input)
-            .take(LINE_BYTES_MAX as u64 + 1)
-            .read_until(ending, &mut line)
-            .map_err(unreadable)?;
-        if got == 0 {
-            return Ok(lines);
-        }
-        if line.last() == Some(&ending) {
-            line.pop();
-        } else if line.len() > LINE_BYTES_MAX {
-            return Err(format!("the line is longer than {LINE_BYTES_MAX} bytes"));
-        }
-        // As lines end on Windows.
-        if line.last() == Some(&b'\r') {
-            line.pop();
-        }
-        if ending == b'\r' && line.first() == Some(&b'\n') {
-            // The second half of a CRLF.
-            line.remove(0);
-            if got == 1 {
-                continue;
-            }
-        }
-        lines.push(line);
-        if !input.buffer().contains(&ending) {
-            return Ok(lines);
+/// `None` at the end of the input.
+fn read_line(input: &mut impl BufRead, ending: u8) -> Result<Option<Vec<u8>>, String> {
+    let mut line = Vec::new();
+    let got = input
+        .take(LINE_BYTES_MAX as u64 + 1)
+        .read_until(ending, &mut line)
+        .map_err(unreadable)?;
+    if got == 0 {
+        return Ok(None);
+    }
+    if line.last() == Some(&ending) {
+        line.pop();
+    } else if line.len() > LINE_BYTES_MAX {
+        return Err(format!("the line is longer than {LINE_BYTES_MAX} bytes"));
+    }
+    // As lines end on Windows.
+    if line.last() == Some(&b'\r') {
+        line.pop();
+    }
+    if ending == b'\r' && line.first() == Some(&b'\n') {
+        // The second half of a CRLF.
+        line.remove(0);
+        if got == 1 {
+            return Ok(None);
         }
     }
+    Ok(Some(line))
 }
 
 #[cfg(test)]
@@ -114,17 +96,10 @@ mod tests {
     use super::*;
 
     fn lines(input: &str) -> Vec<String> {
-        let mut lines = Vec::new();
-        split(input.as_bytes(), |piece| {
-            lines.extend(
-                piece
-                    .unwrap()
-                    .into_iter()
-                    .map(|line| String::from_utf8(line).unwrap()),
-            );
-            true
-        });
+        let lines = split(input.as_bytes()).unwrap();
         lines
+            .map(|line| String::from_utf8(line.unwrap()).unwrap())
+            .collect()
     }
 
     #[test]
@@ -150,13 +125,9 @@ mod tests {
 
     #[test]
     fn a_byte_order_mark_is_no_part_of_the_first_line() {
-        let lines = |text: &[u8]| strip_bom(vec![text.to_vec(), b"\xef\xbb\xbfx".to_vec()]);
-        let kept = b"\xef\xbb\xbfx".to_vec();
-        assert_eq!(
-            lines(b"\xef\xbb\xbfann:1"),
-            Ok(vec![b"ann:1".to_vec(), kept.clone()])
-        );
-        assert_eq!(lines(b"\xff\xfe"), Ok(vec![b"\xff\xfe".to_vec(), kept]));
-        assert!(lines(b"\xff\xfea\0:\0").unwrap_err().contains("UTF-16"));
+        assert_eq!(lines("\u{feff}ann:1\n\u{feff}x"), ["ann:1", "\u{feff}x"]);
+        assert_eq!(strip_bom(b"\xff\xfe".to_vec()).unwrap(), b"\xff\xfe");
+        let error = strip_bom(b"\xff\xfea\0:\0".to_vec()).unwrap_err();
+        assert!(error.contains("UTF-16"));
     }
 }

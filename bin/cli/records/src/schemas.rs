@@ -1,5 +1,6 @@
 //! Schemas for `produce` and `consume`. They are read from `_schemas`, so the commands need no second address or login.
 
+use super::expiry::config_value;
 use super::reader::Reader;
 use millrace_client::{Cluster, IsolationLevel, admin};
 use millrace_common::command::bootstrap::Bootstrap;
@@ -117,11 +118,8 @@ impl Registry {
             }
             configs => configs?,
         };
-        let value = configs
-            .into_iter()
-            .find(|config| config.name == CONTEXT_CONFIG)
-            .and_then(|config| config.value);
-        let name = value.filter(|name| name != "default").unwrap_or_default();
+        let value = config_value(&configs, CONTEXT_CONFIG);
+        let name = value.filter(|name| *name != "default").unwrap_or_default();
         self.contexts.insert(
             topic.to_owned(),
             name.trim_matches(':').trim_start_matches('.').to_owned(),

@@ -244,31 +244,20 @@ fn read_raw(source: impl Read) -> Result<Entry, Failure> {
 }
 
 fn read_lines(args: &Args, source: impl Read, take: &mut Take<'_>) -> Result<(), Failure> {
-    let (mut number, mut result) = (0, Ok(()));
-    lines::split(BufReader::new(source), |chunk| {
-        result = match chunk {
-            Err(cause) => Err(at_line(number + 1, cause)),
-            Ok(lines) => lines.into_iter().try_for_each(|line| {
-                number += 1;
-                if args.schemas.encodes_values()
-                    && line.trim_ascii().is_empty()
-                    && args.null.as_deref() != Some("")
-                {
-                    return Ok(());
-                }
-                take(
-                    encode(
-                        args,
-                        split_key(args, line.into(), number)?,
-                        &Numbers::default(),
-                    )
-                    .map_err(|failure| prefixed(&format!("line {number}"), failure))?,
-                )
-            }),
-        };
-        result.is_ok()
-    });
-    result
+    let lines = lines::split(BufReader::new(source)).map_err(|cause| at_line(1, cause))?;
+    for (number, line) in (1..).zip(lines) {
+        let line = line.map_err(|cause| at_line(number, cause))?;
+        if args.schemas.encodes_values()
+            && line.trim_ascii().is_empty()
+            && args.null.as_deref() != Some("")
+        {
+            continue;
+        }
+        let entry = split_key(args, line.into(), number)?;
+        let entry = encode(args, entry, &Numbers::default());
+        take(entry.map_err(|failure| prefixed(&format!("line {number}"), failure))?)?;
+    }
+    Ok(())
 }
 
 fn split_key(args: &Args, line: Bytes, number: u64) -> Result<Entry, Failure> {
