@@ -40,6 +40,9 @@ pub enum PerfError {
     Order { expected: i32, got: i32 },
     #[error("scenario {origin}: {why}")]
     Scenario { origin: String, why: String },
+    /// There are figures, but they do not count, or not all of them.
+    #[error("the results are invalid\n  {}", .failures.join("\n  "))]
+    Invalid { failures: Vec<String> },
     #[error("{0}")]
     Usage(String),
     #[error("{0}")]

@@ -12,7 +12,6 @@ mod man;
 mod mirror;
 mod node_dirs;
 mod partition;
-mod perf;
 mod profile;
 mod prompt;
 mod quota;

@@ -1,8 +1,8 @@
 //! The command tree.
 
 use crate::{
-    acl, adopt, check, cluster, completions, group, log, man, mirror, partition, perf, profile,
-    quota, schema, serve, tier, tips, topic, txn, user,
+    acl, adopt, check, cluster, completions, group, log, man, mirror, partition, profile, quota,
+    schema, serve, tier, tips, topic, txn, user,
 };
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use millrace_cli_records::{consume, produce};
@@ -70,7 +70,7 @@ enum Command {
     /// Verify, dump and repair the log files of a stopped broker
     Log(log::Args),
     /// Benchmark brokers: scenarios, single workloads and hardware limits
-    Perf(perf::Args),
+    Perf(millrace_perf::cli::Args),
     /// Print shell completions
     Completions(completions::Args),
     /// Write manual pages
@@ -98,7 +98,9 @@ pub fn run(broker: &Broker) -> Result<(), Failure> {
         Command::Consume(args) => consume::run(args),
         Command::Adopt(args) => adopt::run(args),
         Command::Log(args) => log::run(args),
-        Command::Perf(args) => perf::run(args),
+        Command::Perf(args) => {
+            millrace_perf::cli::run(args).map_err(|error| Failure::new(error.to_string()))
+        }
         Command::Completions(args) => completions::run(args, &mut command()),
         Command::Man(args) => man::run(args, command()),
     }

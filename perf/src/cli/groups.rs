@@ -1,7 +1,7 @@
 //! The mode that measures group rebalances. A partition with two owners is reported as a failure.
 
 use super::values::{at_least_one, duration, some_seconds};
-use super::{PerfOutcome, finish, load::Target};
+use super::{check_valid, finish, load::Target};
 use crate::error::PerfError;
 use crate::groups::{self, GroupsSpec, Protocol};
 use crate::poll::pin_to_cpu;
@@ -55,7 +55,7 @@ pub struct GroupsArgs {
     cpu: Option<usize>,
 }
 
-pub fn groups(args: GroupsArgs, json: Option<PathBuf>) -> Result<PerfOutcome, PerfError> {
+pub fn groups(args: GroupsArgs, json: Option<PathBuf>) -> Result<(), PerfError> {
     if let Some(cpu) = args.cpu {
         // The members' threads inherit it.
         pin_to_cpu(cpu)?;
@@ -102,11 +102,11 @@ pub fn groups(args: GroupsArgs, json: Option<PathBuf>) -> Result<PerfOutcome, Pe
         );
     }
     let overlaps = measured.overlaps;
-    let done = finish(&Report::new("groups", workload, measured), &table, json)?;
+    finish(&Report::new("groups", workload, measured), &table, json)?;
     match overlaps {
-        0 => Ok(done),
-        _ => Ok(PerfOutcome::WithFailures(vec![format!(
+        0 => Ok(()),
+        _ => check_valid(vec![format!(
             "a member was assigned a partition that another member still owned ({overlaps} times)"
-        )])),
+        )]),
     }
 }

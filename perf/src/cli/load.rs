@@ -4,7 +4,7 @@
 
 use super::bootstrap::Bootstrap;
 use super::values::{acks, at_least_one, duration, name_and_value, seconds, some_seconds};
-use super::{PerfOutcome, access, finish};
+use super::{access, check_valid, finish};
 use crate::error::PerfError;
 use crate::measure::CEILING_WITHOUT_TLS;
 use crate::node::Node;
@@ -202,13 +202,13 @@ pub struct ConsumeArgs {
     no_crc: bool,
 }
 
-pub fn produce(args: ProduceArgs, json: Option<PathBuf>) -> Result<PerfOutcome, PerfError> {
+pub fn produce(args: ProduceArgs, json: Option<PathBuf>) -> Result<(), PerfError> {
     let producing = producing(&args.load)?;
     let workload = workload(&args.topic, &args.timing, Some(producing), None);
     measure("produce", workload, &args.target, &args.timing, json)
 }
 
-pub fn latency(args: LatencyArgs, json: Option<PathBuf>) -> Result<PerfOutcome, PerfError> {
+pub fn latency(args: LatencyArgs, json: Option<PathBuf>) -> Result<(), PerfError> {
     let producing = ProducerConfig {
         shape: BatchShape::plain(args.record_size),
         batch: BatchSize::Records(1),
@@ -224,7 +224,7 @@ pub fn latency(args: LatencyArgs, json: Option<PathBuf>) -> Result<PerfOutcome, 
     measure("latency", workload, &args.target, &args.timing, json)
 }
 
-pub fn consume(args: ConsumeArgs, json: Option<PathBuf>) -> Result<PerfOutcome, PerfError> {
+pub fn consume(args: ConsumeArgs, json: Option<PathBuf>) -> Result<(), PerfError> {
     let consuming = ConsumerConfig {
         from: if args.tail {
             ReadFrom::Tail
@@ -315,7 +315,7 @@ fn measure(
     target: &Target,
     timing: &Timing,
     json: Option<PathBuf>,
-) -> Result<PerfOutcome, PerfError> {
+) -> Result<(), PerfError> {
     let node = target.node()?;
     let ceiling = if timing.ceiling > 0.0 && workload.producing.is_some() {
         Some(ceiling(&workload, timing)?)
@@ -346,11 +346,7 @@ fn measure(
     }
     report.ceiling = ceiling;
     finish(&report, &table, json)?;
-    Ok(if losses.is_empty() {
-        PerfOutcome::Success
-    } else {
-        PerfOutcome::WithFailures(losses)
-    })
+    check_valid(losses)
 }
 
 fn ceiling(workload: &Workload, timing: &Timing) -> Result<RunResult, PerfError> {

@@ -1,7 +1,7 @@
 //! The modes that generate no load: `idle`, `startup`, `limits` and `sink`.
 
 use super::values::{duration, some_seconds};
-use super::{PerfOutcome, access, finish, load::Target};
+use super::{access, finish, load::Target};
 use crate::error::PerfError;
 use crate::node::{Node, resolve};
 use crate::progress::Progress;
@@ -101,7 +101,7 @@ pub struct SinkArgs {
     commits_in_flight: u8,
 }
 
-pub fn idle(args: IdleArgs, json: Option<PathBuf>) -> Result<PerfOutcome, PerfError> {
+pub fn idle(args: IdleArgs, json: Option<PathBuf>) -> Result<(), PerfError> {
     let node = args.target.node()?;
     let progress = Progress::timed("holding connections", Some(duration(args.duration)));
     let held = idle::hold(
@@ -128,7 +128,7 @@ pub fn idle(args: IdleArgs, json: Option<PathBuf>) -> Result<PerfOutcome, PerfEr
     finish(&Report::new("idle", (), held), &table, json)
 }
 
-pub fn startup(args: StartupArgs, json: Option<PathBuf>) -> Result<PerfOutcome, PerfError> {
+pub fn startup(args: StartupArgs, json: Option<PathBuf>) -> Result<(), PerfError> {
     let node = Node::find(&args.bootstrap, &access(&args.login)?)?;
     let spec = StartupSpec {
         command: args.command,
@@ -152,7 +152,7 @@ pub fn startup(args: StartupArgs, json: Option<PathBuf>) -> Result<PerfOutcome, 
     finish(&Report::new("startup", spec, timed), &table, json)
 }
 
-pub fn limits(args: LimitsArgs, json: Option<PathBuf>) -> Result<PerfOutcome, PerfError> {
+pub fn limits(args: LimitsArgs, json: Option<PathBuf>) -> Result<(), PerfError> {
     let time = duration(args.duration);
     let progress = Progress::timed("measuring disk and loopback", None);
     let measured = limits::Limits {
@@ -180,7 +180,7 @@ pub fn limits(args: LimitsArgs, json: Option<PathBuf>) -> Result<PerfOutcome, Pe
     finish(&Report::new("limits", (), measured), &table, json)
 }
 
-pub fn sink(args: SinkArgs) -> Result<PerfOutcome, PerfError> {
+pub fn sink(args: SinkArgs) -> Result<(), PerfError> {
     let config = LogConfig {
         bytes: args.log_bytes,
         is_recycled: args.recycled,
@@ -193,6 +193,5 @@ pub fn sink(args: SinkArgs) -> Result<PerfOutcome, PerfError> {
         "sink listening on {}; records are discarded\n",
         sink.address
     ))?;
-    sink.join()?;
-    Ok(PerfOutcome::Success)
+    sink.join()
 }

@@ -53,16 +53,8 @@ enum Mode {
     Sink(machine::SinkArgs),
 }
 
-/// The outcome of a command that produced results.
-#[derive(Debug, PartialEq)]
-pub enum PerfOutcome {
-    Success,
-    /// The figures do not count, or not all of them.
-    WithFailures(Vec<String>),
-}
-
 /// Does what was asked.
-pub fn run(args: Args) -> Result<PerfOutcome, PerfError> {
+pub fn run(args: Args) -> Result<(), PerfError> {
     let json = args.json;
     match args.mode {
         Mode::Run(args) => scenarios::run(&args, json),
@@ -100,7 +92,7 @@ fn finish<W: Serialize, R: Serialize>(
     report: &Report<W, R>,
     table: &Table,
     json: Option<PathBuf>,
-) -> Result<PerfOutcome, PerfError> {
+) -> Result<(), PerfError> {
     print(table)?;
     for note in &report.notes {
         print(format_args!("note: {note}\n"))?;
@@ -108,5 +100,13 @@ fn finish<W: Serialize, R: Serialize>(
     if let Some(path) = json {
         crate::report::write(report, &path)?;
     }
-    Ok(PerfOutcome::Success)
+    Ok(())
+}
+
+fn check_valid(failures: Vec<String>) -> Result<(), PerfError> {
+    if failures.is_empty() {
+        Ok(())
+    } else {
+        Err(PerfError::Invalid { failures })
+    }
 }

@@ -5,7 +5,7 @@
 use super::bootstrap::Bootstrap;
 use super::load::Cores;
 use super::values::{duration, name_and_value, seconds, some_seconds};
-use super::{PerfOutcome, access, print};
+use super::{access, check_valid, print};
 use crate::error::PerfError;
 use crate::measure::{BrokerRun, BrokerTarget, Options, measure_on_threads};
 use crate::report::{self, FORMAT, Machine, Table};
@@ -118,7 +118,7 @@ struct ScenarioReport {
     scenarios: Vec<ScenarioResult>,
 }
 
-pub fn run(args: &RunArgs, json: Option<PathBuf>) -> Result<PerfOutcome, PerfError> {
+pub fn run(args: &RunArgs, json: Option<PathBuf>) -> Result<(), PerfError> {
     let found = args.scenarios.iter().map(|name| scenario::find(name));
     let found: Vec<(String, Scenario)> = found.collect::<Result<_, _>>()?;
     let brokers = if args.against.is_empty() {
@@ -196,11 +196,7 @@ pub fn run(args: &RunArgs, json: Option<PathBuf>) -> Result<PerfOutcome, PerfErr
     if let Some(path) = &args.html {
         write_page(&report::to_json(&report)?, path)?;
     }
-    Ok(if failures.is_empty() {
-        PerfOutcome::Success
-    } else {
-        PerfOutcome::WithFailures(failures)
-    })
+    check_valid(failures)
 }
 
 fn table(run: &BrokerRun) -> Table {
@@ -224,7 +220,7 @@ fn table(run: &BrokerRun) -> Table {
     table
 }
 
-pub fn list(args: &ListArgs, json: Option<PathBuf>) -> Result<PerfOutcome, PerfError> {
+pub fn list(args: &ListArgs, json: Option<PathBuf>) -> Result<(), PerfError> {
     let names: Vec<String> = if args.scenarios.is_empty() {
         scenario::names().map(String::from).collect()
     } else {
@@ -242,10 +238,10 @@ pub fn list(args: &ListArgs, json: Option<PathBuf>) -> Result<PerfOutcome, PerfE
     if let Some(path) = json {
         report::write(&found, &path)?;
     }
-    Ok(PerfOutcome::Success)
+    Ok(())
 }
 
-pub fn page(args: &PageArgs) -> Result<PerfOutcome, PerfError> {
+pub fn page(args: &PageArgs) -> Result<(), PerfError> {
     let shown = args.report.display();
     let what = || format!("cannot read {shown}");
     let size = std::fs::metadata(&args.report)
@@ -263,8 +259,7 @@ pub fn page(args: &PageArgs) -> Result<PerfOutcome, PerfError> {
             "{shown} is not a scenario report in format {FORMAT}"
         )));
     }
-    write_page(&json, &args.html)?;
-    Ok(PerfOutcome::Success)
+    write_page(&json, &args.html)
 }
 
 fn write_page(json: &str, path: &Path) -> Result<(), PerfError> {
