@@ -37,17 +37,6 @@ pub struct Client {
     node: Node,
 }
 
-/// A topic to measure with.
-#[derive(Clone, Debug, PartialEq)]
-pub struct TopicSpec {
-    pub name: String,
-    pub partitions: usize,
-    /// -1 for the broker's default.
-    pub replication: i16,
-    /// Settings for its creation.
-    pub configs: Vec<(String, String)>,
-}
-
 /// Partitions by their leader, each of which is there once, ascending by address.
 pub type Leaders = Vec<(Node, Vec<i32>)>;
 
@@ -69,6 +58,13 @@ impl Client {
             conn: Connection::from_stream(stream, at, node.access.clone(), options),
             node: node.clone(),
         })
+    }
+
+    /// Connects and negotiates.
+    pub fn open(node: &Node, timeout: Duration) -> Result<Client, PerfError> {
+        let mut client = Client::connect(node, timeout)?;
+        client.negotiate()?;
+        Ok(client)
     }
 
     /// Requests the broker's API versions. Must precede every other request.
@@ -171,30 +167,28 @@ impl Client {
         ))
     }
 
-    /// Creates the topic unless it exists, and waits until all its partitions have leaders.
-    pub fn prepare_topic(&mut self, topic: &TopicSpec) -> Result<Leaders, PerfError> {
-        let partitions = i32::try_from(topic.partitions)
-            .map_err(|_| PerfError::Usage(format!("too many partitions: {}", topic.partitions)))?;
-        let answer = self.call(&requests::create_topic(
-            &topic.name,
-            partitions,
-            topic.replication,
-            &topic.configs,
-            CREATE_TIMEOUT_MS,
-        ))?;
+    /// Creates the topic unless it exists, and waits until all its partitions have leaders. A `replication` of -1 is the broker's default.
+    pub fn prepare_topic(
+        &mut self,
+        name: &str,
+        partitions: usize,
+        replication: i16,
+        configs: &[(String, String)],
+    ) -> Result<Leaders, PerfError> {
+        let count = i32::try_from(partitions)
+            .map_err(|_| PerfError::Usage(format!("too many partitions: {partitions}")))?;
+        let request = requests::create_topic(name, count, replication, configs, CREATE_TIMEOUT_MS);
+        let answer = self.call(&request)?;
         for created in &answer.topics {
             // Brokers authorize the creation before they look for the topic.
             let exists = created.error_code == ErrorCode::TopicAlreadyExists.code()
                 || (created.error_code == ErrorCode::TopicAuthorizationFailed.code()
-                    && self.topic_exists(&topic.name)?);
+                    && self.topic_exists(name)?);
             if !exists {
-                check_error_code(
-                    &format!("creating topic {}", topic.name),
-                    created.error_code,
-                )?;
+                check_error_code(&format!("creating topic {name}"), created.error_code)?;
             }
         }
-        self.leaders(&topic.name, topic.partitions)
+        self.leaders(name, partitions)
     }
 
     /// Like [`leaders`](Self::leaders), but fails at once if the topic does not exist.
@@ -400,15 +394,14 @@ pub fn offsets_of(
 ) -> Result<HashMap<i32, i64>, PerfError> {
     let mut offsets = HashMap::new();
     for (node, partitions) in leaders {
-        let mut client = Client::connect(node, ANSWER_TIMEOUT)?;
-        client.negotiate()?;
+        let mut client = Client::open(node, ANSWER_TIMEOUT)?;
         client.check_load_versions()?;
         offsets.extend(client.offsets(topic, partitions, timestamp)?);
     }
     Ok(offsets)
 }
 
-fn check_error_code(what: &str, code: i16) -> Result<(), PerfError> {
+pub(crate) fn check_error_code(what: &str, code: i16) -> Result<(), PerfError> {
     if code == ErrorCode::None.code() {
         return Ok(());
     }
@@ -425,12 +418,8 @@ mod tests {
         MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
     };
 
-    fn node_at(address: &str) -> Node {
-        Node::plaintext(address.parse().expect("an address"))
-    }
-
     fn asked() -> Node {
-        node_at("127.0.0.1:9001")
+        Node::plaintext("127.0.0.1:9001".parse().expect("an address"))
     }
 
     fn answer(leaders: &[i32]) -> MetadataResponse {
@@ -461,23 +450,26 @@ mod tests {
             .expect("reads")
             .expect("all led");
         let expected = [("127.0.0.1:9001", vec![1]), ("127.0.0.1:9002", vec![0, 2])];
-        let expected = expected.map(|(address, list)| (node_at(address), list));
-        assert_eq!(leaders, Leaders::from(expected));
+        let found = leaders
+            .into_iter()
+            .map(|(node, list)| (node.address.to_string(), list));
+        let expected = expected.map(|(address, list)| (address.to_owned(), list));
+        assert_eq!(Vec::from_iter(found), expected);
     }
 
     #[test]
     fn a_missing_leader_is_waited_for_and_missing_partitions_are_an_error() {
-        assert_eq!(
-            leaders_in(&answer(&[1, -1]), "t", 2, &asked()).expect("reads"),
-            None
-        );
+        assert!(matches!(
+            leaders_in(&answer(&[1, -1]), "t", 2, &asked()),
+            Ok(None)
+        ));
         assert!(matches!(
             leaders_in(&answer(&[1]), "t", 2, &asked()),
             Err(PerfError::Usage(_))
         ));
         let mut unknown = answer(&[]);
         unknown.topics[0].error_code = ErrorCode::UnknownTopicOrPartition.code();
-        assert_eq!(leaders_in(&unknown, "t", 1, &asked()).expect("reads"), None);
+        assert!(matches!(leaders_in(&unknown, "t", 1, &asked()), Ok(None)));
         unknown.topics[0].error_code = ErrorCode::InvalidTopicException.code();
         assert!(matches!(
             leaders_in(&unknown, "t", 1, &asked()),

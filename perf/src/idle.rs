@@ -2,12 +2,10 @@
 
 use crate::client::Client;
 use crate::error::PerfError;
-use crate::node::Node;
+use crate::node::{CONNECT_TIMEOUT, Node};
 use crate::process::{self, Process, Usage};
 use serde::Serialize;
 use std::time::{Duration, Instant};
-
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What idle connections cost.
 #[derive(Clone, Debug, Serialize)]
@@ -25,11 +23,7 @@ pub struct Idle {
 
 /// Makes `connections` that were answered once each and say nothing more.
 pub fn connect(node: &Node, connections: usize) -> Result<Vec<Client>, PerfError> {
-    let one = |_| {
-        let mut client = Client::connect(node, CONNECT_TIMEOUT)?;
-        client.negotiate()?;
-        Ok(client)
-    };
+    let one = |_| Client::open(node, CONNECT_TIMEOUT);
     (0..connections).map(one).collect()
 }
 

@@ -1,7 +1,7 @@
 //! Send and receive buffers for size-prefixed frames on a non-blocking connection.
 
 use crate::error::PerfError;
-use crate::node::Node;
+use crate::node::{CONNECT_TIMEOUT, Node};
 use crate::template::{PREFIX_BYTES, Template};
 use millrace_client::dial::{Stream, Timeouts};
 use millrace_wire::frame::{SIZE_PREFIX_BYTES, peek_size};
@@ -9,14 +9,11 @@ use std::collections::VecDeque;
 use std::io::{self, ErrorKind, IoSlice, Read, Write};
 use std::ops::Range;
 use std::rc::Rc;
-use std::time::Duration;
 
 /// Pieces handed to the kernel in one call; it takes no more than 1,024.
 const PIECES_MAX: usize = 512;
 /// Larger frames are refused: Kafka's own limit for requests.
 pub const FRAME_BYTES_MAX: usize = 100 << 20;
-/// How long a connection may take to be made.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Connects and logs in; from then on the connection does not block.
 pub fn connect(node: &Node) -> Result<Stream, PerfError> {

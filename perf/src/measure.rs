@@ -4,11 +4,11 @@
 
 use crate::client::Client;
 use crate::error::PerfError;
-use crate::node::Node;
+use crate::node::{CONNECT_TIMEOUT, Node};
 use crate::process;
 use crate::report;
 use crate::run::{self, ConsumerConfig, RunResult, Workload};
-use crate::scenario::{Rates, Scenario, TopicNames};
+use crate::scenario::{Rate, Rates, Scenario, TopicNames};
 use crate::sink::Sink;
 use crate::stats::RunSummary;
 use millrace_client::dial::Access;
@@ -29,7 +29,6 @@ const CALIBRATION: Duration = Duration::from_secs(5);
 const SINK_HISTORY_BYTES_MAX: u64 = 2 << 30;
 /// Of the warm-up, that of the ceiling: there is no page cache to fill and nothing to compile.
 const CEILING_WARM_UP: Duration = Duration::from_millis(300);
-const CLIENT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What a reader of a ceiling has to know where the broker speaks TLS.
 pub const CEILING_WITHOUT_TLS: &str =
@@ -83,6 +82,7 @@ pub struct Options {
     pub cpu: Option<usize>,
     /// The core of the sink, which should be the broker's.
     pub sink_cpu: Option<usize>,
+    pub threads: NonZeroUsize,
     pub spin: bool,
     pub keep_topics: bool,
     /// How the brokers let this program in.
@@ -123,16 +123,6 @@ pub fn measure(
     against: &BrokerTarget,
     options: &Options,
 ) -> Result<BrokerRun, PerfError> {
-    measure_on_threads(name, scenario, against, options, NonZeroUsize::MIN)
-}
-
-pub(crate) fn measure_on_threads(
-    name: &str,
-    scenario: &Scenario,
-    against: &BrokerTarget,
-    options: &Options,
-    threads: NonZeroUsize,
-) -> Result<BrokerRun, PerfError> {
     let node = Node::find(&against.bootstrap, &options.access)?;
     let mut scenario = scenario.clone();
     if let (Some(history), Some(max)) = (&mut scenario.history, options.history_bytes_max) {
@@ -146,7 +136,6 @@ pub(crate) fn measure_on_threads(
         },
         scenario,
         options,
-        threads,
         pid: against
             .pid
             .or_else(|| process::listener_on(node.address))
@@ -173,7 +162,6 @@ struct Runner<'a> {
     topics: TopicNames,
     scenario: Scenario,
     options: &'a Options,
-    threads: NonZeroUsize,
     node: Node,
     pid: Option<u32>,
 }
@@ -222,10 +210,7 @@ impl Runner<'_> {
         }
         let result = self.against_broker(&workload, self.pid)?;
         let ceiling = self.ceiling(&workload)?;
-        let open_loop = is_open_loop(&workload);
-        notes.extend(report::notes(&result, open_loop));
-        notes.extend(report::missed_rate(&workload, &result));
-        notes.extend(report::threads_note(self.threads));
+        notes.extend(report::run_notes(&workload, &result, self.options.threads));
         let mut failures = failures_of(&result, &ceiling, self.parallelism(&workload));
         for loss in baseline.as_ref().map_or(Vec::new(), report::losses) {
             failures.push(format!("baseline without the backfill: {loss}"));
@@ -264,8 +249,7 @@ impl Runner<'_> {
     /// The maximum of this broker, where the scenario wants a share of it.
     fn calibrate(&self) -> Result<Option<RunResult>, PerfError> {
         let producers = self.scenario.producers.as_ref();
-        let shared = producers.is_some_and(|p| p.rate.is_share());
-        if !shared {
+        if !producers.is_some_and(|p| matches!(p.rate, Rate::ShareOfMaximum(_))) {
             return Ok(None);
         }
         let mut workload = self.workload(Rates::Maximum)?;
@@ -292,7 +276,7 @@ impl Runner<'_> {
             };
             ceiling.maximum = Some(self.against_sink(&fastest)?);
         }
-        if is_open_loop(workload) || self.scenario.history.is_some() {
+        if workload.is_open_loop() || self.scenario.history.is_some() {
             ceiling.same = Some(self.against_sink(&short)?);
         }
         Ok(ceiling)
@@ -303,7 +287,7 @@ impl Runner<'_> {
         workload: &Workload,
         pid: Option<u32>,
     ) -> Result<RunResult, PerfError> {
-        run::run_on_threads(workload, &self.node, pid, self.threads)
+        run::run_on_threads(workload, &self.node, pid, self.options.threads)
     }
 
     /// A lower bound on the threads that work in parallel on each side of the load.
@@ -324,7 +308,7 @@ impl Runner<'_> {
         limits
             .into_iter()
             .flatten()
-            .fold(self.threads.get(), usize::min)
+            .fold(self.options.threads.get(), usize::min)
     }
 
     fn against_sink(&self, workload: &Workload) -> Result<RunResult, PerfError> {
@@ -346,16 +330,10 @@ impl Runner<'_> {
         if self.options.keep_topics {
             return Ok(());
         }
-        let mut client = Client::connect(&self.node, CLIENT_TIMEOUT)?;
-        client.negotiate()?;
+        let mut client = Client::open(&self.node, CONNECT_TIMEOUT)?;
         client.delete_topic(&self.topics.main)?;
         client.delete_topic(&self.topics.history)
     }
-}
-
-fn is_open_loop(workload: &Workload) -> bool {
-    let producing = workload.producing.as_ref();
-    producing.is_some_and(|producing| producing.requests_per_second.is_some())
 }
 
 /// Why the figures do not count, if they do not. Each of the `threads` has the `ceiling`.

@@ -5,8 +5,11 @@ use millrace_client::dial::{Access, DialError, Stream, Timeouts};
 use millrace_plumbing::text::bare;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::sync::Arc;
+use std::time::Duration;
 
-/// A broker to connect to. Its address tells it from others.
+pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A broker to connect to.
 #[derive(Clone, Debug)]
 pub struct Node {
     pub address: SocketAddr,
@@ -89,12 +92,6 @@ fn unreachable_advertised(what: String) -> PerfError {
     }
 }
 
-impl PartialEq for Node {
-    fn eq(&self, other: &Node) -> bool {
-        self.address == other.address
-    }
-}
-
 /// Finds the address behind `HOST:PORT`: of several, the first that accepts a connection.
 pub fn resolve(address: &str) -> Result<SocketAddr, PerfError> {
     let found = address
@@ -106,7 +103,7 @@ pub fn resolve(address: &str) -> Result<SocketAddr, PerfError> {
 
 /// `localhost` often resolves to `::1` first, while the broker listens on IPv4. If all fail, the caller's connection reports why.
 fn first_reachable(addresses: &[SocketAddr]) -> Option<SocketAddr> {
-    const TIMEOUT: std::time::Duration = std::time::Duration::from_secs(2);
+    const TIMEOUT: Duration = Duration::from_secs(2);
     let accepts = |address: &&SocketAddr| {
         addresses.len() == 1 || std::net::TcpStream::connect_timeout(address, TIMEOUT).is_ok()
     };

@@ -57,15 +57,35 @@ impl Machine {
     }
 }
 
+/// The fields that every report starts with.
+#[derive(Clone, Debug, Serialize)]
+pub struct Header {
+    format: u32,
+    tool: &'static str,
+    version: &'static str,
+    mode: &'static str,
+    unix_ms: i64,
+    machine: Machine,
+}
+
+impl Header {
+    pub fn new(mode: &'static str) -> Header {
+        Header {
+            format: FORMAT,
+            tool: env!("CARGO_PKG_NAME"),
+            version: env!("CARGO_PKG_VERSION"),
+            mode,
+            unix_ms: wall_ms(),
+            machine: Machine::probe(),
+        }
+    }
+}
+
 /// Everything about one call of the program.
 #[derive(Clone, Debug, Serialize)]
 pub struct Report<W: Serialize, R: Serialize> {
-    pub format: u32,
-    pub tool: &'static str,
-    pub version: &'static str,
-    pub mode: &'static str,
-    pub unix_ms: i64,
-    pub machine: Machine,
+    #[serde(flatten)]
+    pub header: Header,
     pub workload: W,
     pub result: R,
     /// The same workload against the generator's own sink: what this generator could have shown at most.
@@ -77,12 +97,7 @@ pub struct Report<W: Serialize, R: Serialize> {
 impl<W: Serialize, R: Serialize> Report<W, R> {
     pub fn new(mode: &'static str, workload: W, result: R) -> Self {
         Report {
-            format: FORMAT,
-            tool: env!("CARGO_PKG_NAME"),
-            version: env!("CARGO_PKG_VERSION"),
-            mode,
-            unix_ms: wall_ms(),
-            machine: Machine::probe(),
+            header: Header::new(mode),
             workload,
             result,
             ceiling: None,
@@ -104,7 +119,7 @@ pub fn write(report: &impl Serialize, path: &Path) -> Result<(), PerfError> {
 }
 
 /// What a reader of the figures of `result` must know.
-pub fn notes(result: &RunResult, open_loop: bool) -> Vec<String> {
+fn notes(result: &RunResult, open_loop: bool) -> Vec<String> {
     let mut notes = Vec::new();
     if result.generator.busy_percent > BUSY_PERCENT_NOTED {
         notes.push(format!(
@@ -136,7 +151,7 @@ pub fn notes(result: &RunResult, open_loop: bool) -> Vec<String> {
 }
 
 /// Reports a requested rate that was not reached, even if the late requests were sent after the window.
-pub(crate) fn missed_rate(workload: &Workload, result: &RunResult) -> Option<String> {
+fn missed_rate(workload: &Workload, result: &RunResult) -> Option<String> {
     let rate = workload.producing.as_ref()?.requests_per_second?;
     let produced = result.produced.as_ref()?;
     // At a low rate, the window's edges alone can cost a request.
@@ -148,8 +163,18 @@ pub(crate) fn missed_rate(workload: &Workload, result: &RunResult) -> Option<Str
     ))
 }
 
-pub(crate) fn threads_note(threads: NonZeroUsize) -> Option<String> {
-    (threads.get() > 1).then(|| format!("the connections were dealt to at most {threads} load threads; the ceiling is that of one thread"))
+/// All notes on a run of `workload`.
+pub(crate) fn run_notes(
+    workload: &Workload,
+    result: &RunResult,
+    threads: NonZeroUsize,
+) -> Vec<String> {
+    let mut notes = notes(result, workload.is_open_loop());
+    notes.extend(missed_rate(workload, result));
+    if threads.get() > 1 {
+        notes.push(format!("the connections were dealt to at most {threads} load threads; the ceiling is that of one thread"));
+    }
+    notes
 }
 
 /// What was refused or lost; without it the figures count.

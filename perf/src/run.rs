@@ -2,19 +2,19 @@
 //!
 //! The broker is sampled over exactly the measurement window.
 
-use crate::client::{self, Client, Leaders, TopicSpec};
+use crate::client::{self, Client, Leaders};
 use crate::clock;
 use crate::connect::Targets;
 use crate::consumer::Position;
 use crate::driver::LoadResult;
 use crate::error::PerfError;
 use crate::idle;
-use crate::node::Node;
+use crate::node::{CONNECT_TIMEOUT, Node};
 use crate::process::{self, Process, Usage};
 use crate::progress::{Counter, Progress, Sample};
 use crate::series::Second;
 use crate::stalls::Stalls;
-use crate::stats::{CurvePoint, LatencySummary, RunStats, RunSummary, Window};
+use crate::stats::{CurvePoint, Latencies, LatencySummary, RunStats, RunSummary, Window};
 use crate::template::{BatchShape, BuiltBatch};
 use crate::threads;
 use millrace_wire::list_offsets::timestamp;
@@ -23,9 +23,6 @@ use std::collections::HashMap;
 use std::num::NonZeroUsize;
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
-
-/// How long the broker may take for the questions before the load.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The producers of a workload.
 #[derive(Clone, Debug, Serialize)]
@@ -119,6 +116,13 @@ pub struct Workload {
     pub spin: bool,
 }
 
+impl Workload {
+    pub(crate) fn is_open_loop(&self) -> bool {
+        let producing = self.producing.as_ref();
+        producing.is_some_and(|producing| producing.requests_per_second.is_some())
+    }
+}
+
 fn seconds<S: serde::Serializer>(duration: &Duration, serializer: S) -> Result<S::Ok, S::Error> {
     serializer.serialize_f64(duration.as_secs_f64())
 }
@@ -193,16 +197,15 @@ pub fn run_on_threads(
 ) -> Result<RunResult, PerfError> {
     process::allow_many_files();
     let broker = pid.map(Process::new);
-    let mut client = Client::connect(bootstrap, CONNECT_TIMEOUT)?;
-    client.negotiate()?;
+    let mut client = Client::open(bootstrap, CONNECT_TIMEOUT)?;
     client.check_load_versions()?;
     let leaders = if workload.producing.is_some() {
-        client.prepare_topic(&TopicSpec {
-            name: workload.topic.clone(),
-            partitions: workload.partitions,
-            replication: workload.replication,
-            configs: workload.topic_configs.clone(),
-        })?
+        client.prepare_topic(
+            &workload.topic,
+            workload.partitions,
+            workload.replication,
+            &workload.topic_configs,
+        )?
     } else {
         client.leaders_of_existing(&workload.topic, workload.partitions)?
     };
@@ -382,22 +385,15 @@ fn summarize(
     cpu_seconds: f64,
 ) -> (RunResult, Window) {
     let window = driven.produced.window;
-    let ended = window.to;
-    let end_to_end = driven.end_to_end.map(|both| {
-        let summary = both.latencies.summary();
-        (summary, both.latencies.curve(), both.series.finish(ended))
-    });
-    let (end_to_end, curve, series) = match end_to_end {
-        Some((summary, curve, series)) => (Some(summary), curve, series),
-        None => (None, Vec::new(), Vec::new()),
-    };
+    let both = driven.end_to_end;
+    let latencies = both.as_ref().map(|both| &both.latencies);
     let outcome = |is_part: bool, account: RunStats| is_part.then(|| account.outcome());
     let result = RunResult {
         produced: outcome(workload.producing.is_some(), driven.produced),
         consumed: outcome(workload.consuming.is_some(), driven.consumed),
-        end_to_end,
-        end_to_end_curve: curve,
-        end_to_end_series: series,
+        end_to_end: latencies.map(Latencies::summary),
+        end_to_end_curve: latencies.map(Latencies::curve).unwrap_or_default(),
+        end_to_end_series: both.map_or(Vec::new(), |both| both.series.finish(window.to)),
         backfilled: outcome(workload.backfill.is_some(), driven.backfilled),
         unread: driven.unread,
         empty_fetches: driven.empty_responses,

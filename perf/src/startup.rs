@@ -2,7 +2,7 @@
 //!
 //! Times count from just before the process is spawned. An early exit is an error.
 
-use crate::client::{Client, TopicSpec};
+use crate::client::Client;
 use crate::error::PerfError;
 use crate::node::Node;
 use crate::template;
@@ -117,12 +117,7 @@ fn time_responses(
     let mut acknowledged_ms = None;
     if let Some(topic) = &spec.topic {
         if spec.create {
-            client.prepare_topic(&TopicSpec {
-                name: topic.clone(),
-                partitions: 1,
-                replication: -1,
-                configs: Vec::new(),
-            })?;
+            client.prepare_topic(topic, 1, -1, &[])?;
         }
         loop {
             let code = client.produce_one(topic, 0, batch)?;

@@ -1,7 +1,7 @@
 //! Runs the load generator against its own sink, which counts records like a broker. Checks counts and that no sample is
 //! missing, but not speed. Each test starts a sink on a free port.
 
-use millrace_perf::client::{Client, TopicSpec};
+use millrace_perf::client::Client;
 use millrace_perf::error::PerfError;
 use millrace_perf::limits;
 use millrace_perf::measure::{BrokerTarget, Options, measure};
@@ -74,8 +74,7 @@ fn against(sink: &Sink, workload: &Workload) -> RunResult {
 /// The next offsets of all partitions together: records that the sink acknowledged.
 fn stored(sink: &Sink) -> u64 {
     let mut client =
-        Client::connect(&Node::plaintext(sink.address), Duration::from_secs(5)).expect("connects");
-    client.negotiate().expect("answers");
+        Client::open(&Node::plaintext(sink.address), Duration::from_secs(5)).expect("connects");
     let offsets = client
         .offsets("measured", &[0, 1, 2, 3, 4], -1)
         .expect("answers");
@@ -244,15 +243,10 @@ fn without_acknowledgements_nothing_is_waited_for() {
 fn a_topic_with_too_few_partitions_is_refused() {
     let sink = Sink::start(ANY_PORT, None).expect("serves");
     let mut client =
-        Client::connect(&Node::plaintext(sink.address), Duration::from_secs(5)).expect("connects");
-    client.negotiate().expect("answers");
-    let small = TopicSpec {
-        name: "measured".into(),
-        partitions: 2,
-        replication: -1,
-        configs: Vec::new(),
-    };
-    client.prepare_topic(&small).expect("created");
+        Client::open(&Node::plaintext(sink.address), Duration::from_secs(5)).expect("connects");
+    client
+        .prepare_topic("measured", 2, -1, &[])
+        .expect("created");
     let result = run(
         &workload(Some(producing()), None),
         &Node::plaintext(sink.address),
@@ -387,6 +381,7 @@ fn a_scenario_is_measured_with_its_ceiling_and_leaves_nothing() {
         ceiling: Duration::from_millis(100),
         cpu: None,
         sink_cpu: None,
+        threads: std::num::NonZeroUsize::MIN,
         spin: false,
         // A sink deletes nothing.
         keep_topics: true,

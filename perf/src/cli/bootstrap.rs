@@ -1,11 +1,8 @@
 //! The `--bootstrap` flag, which takes the same values and variable as that of the other client commands.
 
-use crate::node::resolve;
+use crate::node::{CONNECT_TIMEOUT, resolve};
 use millrace_plumbing::host_port::HostPort;
 use std::net::TcpStream;
-use std::time::Duration;
-
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(clap::Args, Clone)]
 pub struct Bootstrap {

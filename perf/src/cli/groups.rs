@@ -10,16 +10,6 @@ use crate::report::{Report, Table};
 use clap::Args;
 use std::path::PathBuf;
 
-#[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-enum GroupType {
-    /// The group leader assigns partitions; all members pause during a rebalance
-    Classic,
-    /// The coordinator assigns partitions; only reassigned partitions pause (KIP-848)
-    Consumer,
-    /// The coordinator assigns one stateful task for each partition (KIP-1071)
-    Streams,
-}
-
 #[derive(Args)]
 #[command(
     after_help = "Examples:\n  millrace perf groups --members 500 --partitions 1000\n  millrace perf groups --protocol classic --movers 50 --pid $(pgrep -n millrace)"
@@ -29,7 +19,7 @@ pub struct GroupsArgs {
     target: Target,
     /// Group protocol
     #[arg(long, value_enum, default_value = "classic")]
-    protocol: GroupType,
+    protocol: Protocol,
     /// Topic to use; created if it does not exist
     #[arg(long, default_value = "millrace-perf-groups")]
     topic: String,
@@ -62,10 +52,7 @@ pub fn groups(args: GroupsArgs, json: Option<PathBuf>) -> Result<(), PerfError> 
     }
     let milliseconds = |seconds| duration(seconds).as_millis();
     let spec = GroupsSpec {
-        protocol: match args.protocol {
-            GroupType::Classic => Protocol::Classic,
-            GroupType::Consumer | GroupType::Streams => Protocol::Consumer,
-        },
+        protocol: args.protocol,
         topic: args.topic,
         partitions: args.partitions,
         members: args.members,
@@ -76,17 +63,7 @@ pub fn groups(args: GroupsArgs, json: Option<PathBuf>) -> Result<(), PerfError> 
         timeout_seconds: args.timeout,
     };
     let progress = Progress::timed("rebalancing", None);
-    let (node, pid, mut workload) = (
-        args.target.node()?,
-        args.target.pid,
-        serde_json::json!(spec),
-    );
-    let measured = if args.protocol == GroupType::Streams {
-        workload["protocol"] = "streams".into();
-        groups::measure_streams(&spec, &node, pid)?
-    } else {
-        groups::measure(&spec, &node, pid)?
-    };
+    let measured = groups::measure(&spec, &args.target.node()?, args.target.pid)?;
     drop(progress);
     let mut table = Table::default();
     for phase in &measured.phases {
@@ -102,6 +79,7 @@ pub fn groups(args: GroupsArgs, json: Option<PathBuf>) -> Result<(), PerfError> 
         );
     }
     let overlaps = measured.overlaps;
+    let workload = serde_json::json!(spec);
     finish(&Report::new("groups", workload, measured), &table, json)?;
     match overlaps {
         0 => Ok(()),

@@ -101,16 +101,22 @@ pub struct Timing {
 }
 
 #[derive(Args)]
-#[command(
-    after_help = "Examples:\n  millrace perf produce --partitions 16 --batch-bytes 64KiB\n  millrace perf produce --rate 100 --pid $(pgrep -n millrace)"
-)]
-pub struct ProduceArgs {
+struct Setup {
     #[command(flatten)]
     target: Target,
     #[command(flatten)]
     topic: Topic,
     #[command(flatten)]
     timing: Timing,
+}
+
+#[derive(Args)]
+#[command(
+    after_help = "Examples:\n  millrace perf produce --partitions 16 --batch-bytes 64KiB\n  millrace perf produce --rate 100 --pid $(pgrep -n millrace)"
+)]
+pub struct ProduceArgs {
+    #[command(flatten)]
+    setup: Setup,
     #[command(flatten)]
     load: Load,
 }
@@ -156,11 +162,7 @@ pub struct Load {
 #[command(after_help = "Examples:\n  millrace perf latency --bootstrap 127.0.0.1:9092")]
 pub struct LatencyArgs {
     #[command(flatten)]
-    target: Target,
-    #[command(flatten)]
-    topic: Topic,
-    #[command(flatten)]
-    timing: Timing,
+    setup: Setup,
     /// Size of each record's value, in bytes
     #[arg(long, default_value = "100", value_parser = parse_size)]
     record_size: usize,
@@ -175,11 +177,7 @@ pub struct LatencyArgs {
 )]
 pub struct ConsumeArgs {
     #[command(flatten)]
-    target: Target,
-    #[command(flatten)]
-    topic: Topic,
-    #[command(flatten)]
-    timing: Timing,
+    setup: Setup,
     #[command(flatten)]
     load: Load,
     /// Produce with the options above and consume the new records instead of the existing ones
@@ -204,8 +202,7 @@ pub struct ConsumeArgs {
 
 pub fn produce(args: ProduceArgs, json: Option<PathBuf>) -> Result<(), PerfError> {
     let producing = producing(&args.load)?;
-    let workload = workload(&args.topic, &args.timing, Some(producing), None);
-    measure("produce", workload, &args.target, &args.timing, json)
+    measure("produce", args.setup, Some(producing), None, json)
 }
 
 pub fn latency(args: LatencyArgs, json: Option<PathBuf>) -> Result<(), PerfError> {
@@ -220,8 +217,7 @@ pub fn latency(args: LatencyArgs, json: Option<PathBuf>) -> Result<(), PerfError
         requests_per_second: None,
         bytes_max: None,
     };
-    let workload = workload(&args.topic, &args.timing, Some(producing), None);
-    measure("latency", workload, &args.target, &args.timing, json)
+    measure("latency", args.setup, Some(producing), None, json)
 }
 
 pub fn consume(args: ConsumeArgs, json: Option<PathBuf>) -> Result<(), PerfError> {
@@ -238,17 +234,8 @@ pub fn consume(args: ConsumeArgs, json: Option<PathBuf>) -> Result<(), PerfError
         max_wait_ms: args.max_wait_ms,
         check_crc: !args.no_crc,
     };
-    let producing = if args.tail {
-        Some(producing(&args.load)?)
-    } else {
-        None
-    };
-    let mut workload = workload(&args.topic, &args.timing, producing, Some(consuming));
-    if !args.tail {
-        // What is read in a warm-up would be missing at the end.
-        workload.warm_up = Duration::ZERO;
-    }
-    measure("consume", workload, &args.target, &args.timing, json)
+    let producing = args.tail.then(|| producing(&args.load)).transpose()?;
+    measure("consume", args.setup, producing, Some(consuming), json)
 }
 
 fn codec(name: &str) -> Result<Compression, &'static str> {
@@ -286,46 +273,37 @@ fn producing(load: &Load) -> Result<ProducerConfig, PerfError> {
     })
 }
 
-fn workload(
-    topic: &Topic,
-    timing: &Timing,
+/// Runs the load against the sink and then against the broker, and reports both.
+fn measure(
+    mode: &'static str,
+    setup: Setup,
     producing: Option<ProducerConfig>,
     consuming: Option<ConsumerConfig>,
-) -> Workload {
-    Workload {
-        topic: topic.topic.clone(),
+    json: Option<PathBuf>,
+) -> Result<(), PerfError> {
+    let (target, topic, timing) = (setup.target, setup.topic, &setup.timing);
+    // Without a producer, what is read in a warm-up would be missing at the end.
+    let warm_up = producing.as_ref().map_or(0.0, |_| timing.warm_up);
+    let workload = Workload {
+        topic: topic.topic,
         partitions: topic.partitions,
         replication: topic.replication,
-        topic_configs: topic.topic_configs.clone(),
+        topic_configs: topic.topic_configs,
         producing,
         consuming,
         backfill: None,
         idle_connections: 0,
-        warm_up: duration(timing.warm_up),
+        warm_up: duration(warm_up),
         duration: duration(timing.duration),
         cpu: timing.cores.cpu,
         spin: timing.cores.spin,
-    }
-}
-
-/// Runs the load against the sink and then against the broker, and reports both.
-fn measure(
-    mode: &'static str,
-    workload: Workload,
-    target: &Target,
-    timing: &Timing,
-    json: Option<PathBuf>,
-) -> Result<(), PerfError> {
+    };
     let node = target.node()?;
     let ceiling = if timing.ceiling > 0.0 && workload.producing.is_some() {
         Some(ceiling(&workload, timing)?)
     } else {
         None
     };
-    let open_loop = workload
-        .producing
-        .as_ref()
-        .is_some_and(|p| p.requests_per_second.is_some());
     let threads = timing.cores.threads();
     let result = run::run_on_threads(&workload, &node, target.pid, threads)?;
     let mut table = Table::default();
@@ -335,11 +313,7 @@ fn measure(
     }
     let losses = report::losses(&result);
     let mut report = Report::new(mode, workload, result);
-    report.notes = report::notes(&report.result, open_loop);
-    report
-        .notes
-        .extend(report::missed_rate(&report.workload, &report.result));
-    report.notes.extend(report::threads_note(threads));
+    report.notes = report::run_notes(&report.workload, &report.result, threads);
     report.notes.extend(losses.iter().cloned());
     if ceiling.is_some() && node.access.is_secure() {
         report.notes.push(CEILING_WITHOUT_TLS.into());

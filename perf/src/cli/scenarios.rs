@@ -7,14 +7,13 @@ use super::load::Cores;
 use super::values::{duration, name_and_value, seconds, some_seconds};
 use super::{access, check_valid, print};
 use crate::error::PerfError;
-use crate::measure::{BrokerRun, BrokerTarget, Options, measure_on_threads};
-use crate::report::{self, FORMAT, Machine, Table};
+use crate::measure::{BrokerRun, BrokerTarget, Options, measure};
+use crate::report::{self, FORMAT, Header, Table};
 use crate::scenario::{self, Scenario};
 use crate::units::parse_bytes;
 use crate::{html, units};
 use clap::Args;
 use millrace_client::dial::LoginFlags;
-use millrace_plumbing::time::wall_ms;
 use serde::Serialize;
 use std::path::{Path, PathBuf};
 
@@ -109,12 +108,8 @@ struct RunError {
 
 #[derive(Serialize)]
 struct ScenarioReport {
-    format: u32,
-    tool: &'static str,
-    version: &'static str,
-    mode: &'static str,
-    unix_ms: i64,
-    machine: Machine,
+    #[serde(flatten)]
+    header: Header,
     scenarios: Vec<ScenarioResult>,
 }
 
@@ -138,6 +133,7 @@ pub fn run(args: &RunArgs, json: Option<PathBuf>) -> Result<(), PerfError> {
         ceiling: duration(args.ceiling),
         cpu: args.cores.cpu,
         sink_cpu: args.cores.sink_cpu,
+        threads: args.cores.threads(),
         spin: args.cores.spin,
         keep_topics: args.keep_topics,
         access: access(&args.login)?,
@@ -158,13 +154,7 @@ pub fn run(args: &RunArgs, json: Option<PathBuf>) -> Result<(), PerfError> {
         };
         for broker in &brokers {
             let at = format!("{} against {}", one.name, broker.name);
-            match measure_on_threads(
-                &one.name,
-                &one.scenario,
-                broker,
-                &options,
-                args.cores.threads(),
-            ) {
+            match measure(&one.name, &one.scenario, broker, &options) {
                 Ok(run) => {
                     print(table(&run))?;
                     failures.extend(run.failures.iter().map(|why| format!("{at}: {why}")));
@@ -182,12 +172,7 @@ pub fn run(args: &RunArgs, json: Option<PathBuf>) -> Result<(), PerfError> {
         measured.push(one);
     }
     let report = ScenarioReport {
-        format: FORMAT,
-        tool: env!("CARGO_PKG_NAME"),
-        version: env!("CARGO_PKG_VERSION"),
-        mode: "run",
-        unix_ms: wall_ms(),
-        machine: Machine::probe(),
+        header: Header::new("run"),
         scenarios: measured,
     };
     if let Some(path) = json {

@@ -24,10 +24,6 @@ pub enum MemberCommand {
     Vanish,
 }
 
-/// A member stopped as commanded.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Stopped;
-
 /// One member of the group.
 pub struct Member {
     pub number: usize,
@@ -50,9 +46,7 @@ impl Drop for Member {
 
 impl Member {
     pub fn connect(&self) -> Result<Client, PerfError> {
-        let mut client = Client::connect(&self.coordinator, CONNECT_TIMEOUT)?;
-        client.negotiate()?;
-        Ok(client)
+        Client::open(&self.coordinator, CONNECT_TIMEOUT)
     }
 
     pub fn call<R: Request>(

@@ -7,12 +7,12 @@ mod member;
 mod protocols;
 mod streams;
 
-use crate::client::{Client, TopicSpec};
+use crate::client::Client;
 use crate::error::PerfError;
-use crate::node::Node;
+use crate::node::{CONNECT_TIMEOUT, Node};
 use crate::process::{self, Process, Usage};
 use board::{AssignmentBoard, Balance};
-use member::{MEMBER_STACK_BYTES, Member, MemberCommand, Stopped};
+use member::{MEMBER_STACK_BYTES, Member, MemberCommand};
 use millrace_plumbing::time::wall_ms;
 use millrace_wire::ErrorCode;
 use serde::Serialize;
@@ -21,7 +21,6 @@ use std::sync::mpsc::{self, Sender};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a broker may take until it has coordinators.
 const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(60);
 const COORDINATOR_PAUSE: Duration = Duration::from_millis(100);
@@ -30,10 +29,12 @@ const COORDINATOR_PAUSE: Duration = Duration::from_millis(100);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub enum Protocol {
-    /// The group leader assigns partitions; all members pause during a rebalance.
+    /// The group leader assigns partitions; all members pause during a rebalance
     Classic,
-    /// The coordinator assigns partitions; only reassigned partitions pause (KIP-848).
+    /// The coordinator assigns partitions; only reassigned partitions pause (KIP-848)
     Consumer,
+    /// The coordinator assigns one stateful task for each partition (KIP-1071)
+    Streams,
 }
 
 /// What a run consists of.
@@ -89,14 +90,11 @@ pub struct Rebalances {
 /// A member's thread and its command channel.
 struct RunningMember {
     commands: Sender<MemberCommand>,
-    thread: JoinHandle<Result<Stopped, PerfError>>,
+    thread: JoinHandle<Result<(), PerfError>>,
 }
-
-type RunMember = fn(Member) -> Result<Stopped, PerfError>;
 
 struct Run<'a> {
     spec: &'a GroupsSpec,
-    run_member: RunMember,
     coordinator: Node,
     group: String,
     board: Arc<AssignmentBoard>,
@@ -113,46 +111,6 @@ pub fn measure(
     bootstrap: &Node,
     pid: Option<u32>,
 ) -> Result<Rebalances, PerfError> {
-    let run_member = match spec.protocol {
-        Protocol::Classic => protocols::run_classic,
-        Protocol::Consumer => protocols::run_consumer,
-    };
-    measure_with(
-        spec,
-        run_member,
-        Balance::WithinOne,
-        &[&spec.topic],
-        bootstrap,
-        pid,
-    )
-}
-
-/// Like [`measure`], for a streams group with one stateful task for each partition. The released [`Protocol`] cannot name it.
-pub(crate) fn measure_streams(
-    spec: &GroupsSpec,
-    bootstrap: &Node,
-    pid: Option<u32>,
-) -> Result<Rebalances, PerfError> {
-    // The changelog exists beforehand, so that its creation is not timed.
-    let topics = [&spec.topic, &streams::changelog_of(&spec.topic)];
-    measure_with(
-        spec,
-        streams::run,
-        Balance::NoneAboveShare,
-        &topics,
-        bootstrap,
-        pid,
-    )
-}
-
-fn measure_with(
-    spec: &GroupsSpec,
-    run_member: RunMember,
-    balance: Balance,
-    topics: &[&String],
-    bootstrap: &Node,
-    pid: Option<u32>,
-) -> Result<Rebalances, PerfError> {
     if spec.movers >= spec.members {
         return Err(PerfError::Usage(format!(
             "--movers ({}) must be less than --members ({})",
@@ -166,20 +124,23 @@ fn measure_with(
         )));
     }
     process::allow_many_files();
-    let mut client = Client::connect(bootstrap, CONNECT_TIMEOUT)?;
-    client.negotiate()?;
-    for topic in topics {
-        client.prepare_topic(&TopicSpec {
-            name: topic.to_string(),
-            partitions: spec.partitions,
-            replication: -1,
-            configs: Vec::new(),
-        })?;
-    }
+    let mut client = Client::open(bootstrap, CONNECT_TIMEOUT)?;
+    client.prepare_topic(&spec.topic, spec.partitions, -1, &[])?;
+    let balance = if spec.protocol == Protocol::Streams {
+        // The changelog exists beforehand, so that its creation is not timed.
+        client.prepare_topic(
+            &streams::changelog_of(&spec.topic),
+            spec.partitions,
+            -1,
+            &[],
+        )?;
+        Balance::NoneAboveShare
+    } else {
+        Balance::WithinOne
+    };
     let group = format!("millrace-perf-{}", wall_ms());
     let mut run = Run {
         spec,
-        run_member,
         coordinator: coordinator(&mut client, &group, bootstrap)?,
         group,
         board: Arc::new(AssignmentBoard::new(spec.partitions, balance)),
@@ -278,7 +239,11 @@ impl Run<'_> {
                 board: Arc::clone(&self.board),
                 commands: listener,
             };
-            let run_member = self.run_member;
+            let run_member = match self.spec.protocol {
+                Protocol::Classic => protocols::run_classic,
+                Protocol::Consumer => protocols::run_consumer,
+                Protocol::Streams => streams::run,
+            };
             self.board.arrive(number);
             let thread = std::thread::Builder::new()
                 .stack_size(MEMBER_STACK_BYTES)
@@ -319,7 +284,7 @@ impl Run<'_> {
     }
 }
 
-fn joined(member: RunningMember) -> Result<Stopped, PerfError> {
+fn joined(member: RunningMember) -> Result<(), PerfError> {
     match member.thread.join() {
         Ok(result) => result,
         Err(_) => Err(PerfError::Usage("a member's thread panicked".into())),

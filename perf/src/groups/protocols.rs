@@ -2,7 +2,7 @@
 //!
 //! A member releases revoked partitions on the board before its next request, so the board never sees a false overlap.
 
-use super::member::{Member, MemberCommand, Stopped};
+use super::member::{Member, MemberCommand};
 use crate::client::Client;
 use crate::error::PerfError;
 use millrace_client::membership::{
@@ -12,7 +12,7 @@ use std::time::Duration;
 
 pub const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
-pub fn run_classic(member: Member) -> Result<Stopped, PerfError> {
+pub fn run_classic(member: Member) -> Result<(), PerfError> {
     let mut client = member.connect()?;
     let mut membership = ClassicMembership::new(
         &member.group,
@@ -24,7 +24,7 @@ pub fn run_classic(member: Member) -> Result<Stopped, PerfError> {
         member.board.own(member.number, &[]);
         let Some(assigned) = join(&member, &mut client, &mut membership)? else {
             if member.wait_for_command(RETRY_BACKOFF).is_some() {
-                return Ok(Stopped);
+                return Ok(());
             }
             continue;
         };
@@ -33,10 +33,9 @@ pub fn run_classic(member: Member) -> Result<Stopped, PerfError> {
             match member.wait_for_command(member.heartbeat_interval) {
                 Some(MemberCommand::Leave) => {
                     let response = member.call(&mut client, &membership.leave_request())?;
-                    check_leave(response.error_code)?;
-                    return Ok(Stopped);
+                    return Ok(check_leave(response.error_code)?);
                 }
-                Some(MemberCommand::Vanish) => return Ok(Stopped),
+                Some(MemberCommand::Vanish) => return Ok(()),
                 None => {}
             }
             let response = member.call(&mut client, &membership.heartbeat_request())?;
@@ -64,7 +63,7 @@ fn join(
     }
 }
 
-pub fn run_consumer(member: Member) -> Result<Stopped, PerfError> {
+pub fn run_consumer(member: Member) -> Result<(), PerfError> {
     let mut client = member.connect()?;
     let metadata = client.metadata(&member.topic)?;
     let missing = || PerfError::Usage(format!("topic {} no longer exists", member.topic));
@@ -80,10 +79,9 @@ pub fn run_consumer(member: Member) -> Result<Stopped, PerfError> {
             Some(MemberCommand::Leave) => {
                 member.board.own(member.number, &[]);
                 let response = member.call(&mut client, &membership.leave_request())?;
-                check_leave(response.error_code)?;
-                return Ok(Stopped);
+                return Ok(check_leave(response.error_code)?);
             }
-            Some(MemberCommand::Vanish) => return Ok(Stopped),
+            Some(MemberCommand::Vanish) => return Ok(()),
             None => {}
         }
         let response = member.call(&mut client, &membership.heartbeat_request())?;

@@ -2,7 +2,7 @@
 //!
 //! Like Kafka Streams, the member follows the coordinator's heartbeat interval, and reports changed tasks at once.
 
-use super::member::{Member, MemberCommand, Stopped};
+use super::member::{Member, MemberCommand};
 use super::protocols::RETRY_BACKOFF;
 use crate::error::PerfError;
 use millrace_client::membership::check_leave;
@@ -53,21 +53,17 @@ fn joining(member: &Member) -> StreamsGroupHeartbeatRequest {
     }
 }
 
-pub fn run(member: Member) -> Result<Stopped, PerfError> {
+pub fn run(member: Member) -> Result<(), PerfError> {
     let mut client = member.connect()?;
     let (mut request, mut delay, mut owned) = (joining(&member), Duration::ZERO, None);
     loop {
         match member.wait_for_command(delay) {
             Some(MemberCommand::Leave) => {
                 member.board.own(member.number, &[]);
-                check_leave(
-                    member
-                        .call(&mut client, &heartbeat(&member, LEAVING_EPOCH))?
-                        .error_code,
-                )?;
-                return Ok(Stopped);
+                let response = member.call(&mut client, &heartbeat(&member, LEAVING_EPOCH))?;
+                return Ok(check_leave(response.error_code)?);
             }
-            Some(MemberCommand::Vanish) => return Ok(Stopped),
+            Some(MemberCommand::Vanish) => return Ok(()),
             None => {}
         }
         let response = member.call(&mut client, &request)?;

@@ -64,7 +64,7 @@ impl Scenario {
             topic,
             partitions,
             replication: -1,
-            topic_configs: pairs(&self.topic.configs),
+            topic_configs: Vec::from_iter(self.topic.configs.clone()),
             producing,
             consuming,
             backfill,
@@ -179,13 +179,6 @@ fn reading(from: ReadFrom, readers: usize, fetching: &FetchConfig) -> ConsumerCo
         max_wait_ms: fetching.max_wait_ms,
         check_crc: true,
     }
-}
-
-fn pairs(configs: &std::collections::BTreeMap<String, String>) -> Vec<(String, String)> {
-    configs
-        .iter()
-        .map(|(n, v)| (n.clone(), v.clone()))
-        .collect()
 }
 
 #[cfg(test)]

@@ -70,12 +70,6 @@ pub enum Rate {
     ShareOfMaximum(f64),
 }
 
-impl Rate {
-    pub fn is_share(self) -> bool {
-        matches!(self, Rate::ShareOfMaximum(_))
-    }
-}
-
 impl TryFrom<String> for Rate {
     type Error = String;
 
