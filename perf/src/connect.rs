@@ -23,7 +23,9 @@ pub(crate) struct Targets {
 #[derive(Default)]
 pub(crate) struct Connected {
     pub producers: Vec<Producer>,
+    /// Readers of what is produced, or of what was there where nothing is.
     pub consumers: Vec<Consumer>,
+    /// Readers of what was there, beside the others: from the window's beginning on. When all is read, the window ends.
     pub backfill: Vec<Consumer>,
 }
 

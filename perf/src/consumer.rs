@@ -2,6 +2,7 @@
 //!
 //! At most one fetch is in flight, and an offset advances only past complete batches.
 
+use crate::client::check_error_code;
 use crate::clock::{self, Nanos};
 use crate::error::PerfError;
 use crate::link::{self, Inbox, Outbox};
@@ -180,13 +181,7 @@ impl Consumer {
                 if got != expected {
                     return Err(PerfError::Order { expected, got });
                 }
-                if error_code != 0 {
-                    let what = "fetch".to_string();
-                    return Err(PerfError::Rejected {
-                        what,
-                        code: error_code,
-                    });
-                }
+                check_error_code("fetch", error_code)?;
                 if let Some((partition, code)) = refused {
                     let what = format!("fetch of partition {partition}");
                     return Err(PerfError::Rejected { what, code });

@@ -1,10 +1,11 @@
 //! The event loop of a load thread, with one epoll instance for its connections. It only sends due requests and counts responses.
 
 use crate::clock::{self, Nanos};
+use crate::connect::Connected;
 use crate::consumer::Consumer;
 use crate::error::PerfError;
 use crate::poll::{Poll, Ready};
-use crate::producer::{ByteBudget, EndToEnd, Producer};
+use crate::producer::{ByteBudget, EndToEnd};
 use crate::progress::Counter;
 use crate::run_state::{Connections, RunState};
 use crate::stats::{RunStats, Window};
@@ -17,13 +18,8 @@ const DRAIN_SENDING: Duration = Duration::from_secs(3);
 /// The longest sleep, so that a thread soon notices when the others have finished.
 const SLEEP_MAX: Duration = Duration::from_millis(10);
 
-/// A run, connected and ready to start.
-pub struct Load {
-    pub producers: Vec<Producer>,
-    /// Readers of what is produced, or of what was there where nothing is.
-    pub consumers: Vec<Consumer>,
-    /// Readers of what was there, beside the others: from the window's beginning on. When all is read, the window ends.
-    pub backfill: Vec<Consumer>,
+/// When and how a thread runs its connections.
+pub(crate) struct Load {
     /// Nothing leaves before.
     pub start: Nanos,
     /// What counts; requests leave from before it (the warm-up) until its end.
@@ -52,21 +48,17 @@ pub struct LoadResult {
 }
 
 /// Runs one thread's connections, and adds their counters to `state`. Returns the time at which they finished.
-pub(crate) fn drive_share(load: Load, state: &RunState) -> Result<Nanos, PerfError> {
-    let mut unfinished = Connections::of(&load);
-    let Load {
-        mut producers,
-        mut consumers,
-        backfill,
-        start,
-        window,
-        mut allowance,
-        spin,
-        counted_bytes,
-    } = load;
+pub(crate) fn drive_share(
+    own: Connected,
+    load: Load,
+    state: &RunState,
+) -> Result<Nanos, PerfError> {
+    let mut unfinished = Connections::of(&own);
+    let (mut producers, mut consumers) = (own.producers, own.consumers);
+    let (window, mut allowance) = (load.window, load.allowance);
     // Of the consumers, those from here on are the backfill's.
     let tails = consumers.len();
-    consumers.extend(backfill);
+    consumers.extend(own.backfill);
     let mut poll = Poll::new()?;
     for (token, producer) in producers.iter().enumerate() {
         poll.add(&producer.stream, token as u64)?;
@@ -82,7 +74,7 @@ pub(crate) fn drive_share(load: Load, state: &RunState) -> Result<Nanos, PerfErr
         ..
     } = state.fork();
     let (mut stop, mut counted) = (window.to, 0);
-    std::thread::sleep(Duration::from_nanos(start.since(clock::now())));
+    std::thread::sleep(Duration::from_nanos(load.start.since(clock::now())));
     let started = clock::now();
     let mut now = started;
     let mut idle_ns = 0;
@@ -135,13 +127,13 @@ pub(crate) fn drive_share(load: Load, state: &RunState) -> Result<Nanos, PerfErr
             .filter_map(|producer| producer.wakes_at(stop))
             .min()
             .filter(|_| now < stop.after(DRAIN_SENDING));
-        let timeout = if spin {
+        let timeout = if load.spin {
             Duration::ZERO
         } else {
             sleep_until(now, wakes_at)
         };
         let before = clock::now();
-        poll.wait(Some(timeout), &mut ready)?;
+        poll.wait(timeout, &mut ready)?;
         now = clock::now();
         if ready.is_empty() || !timeout.is_zero() {
             idle_ns += now.since(before);
@@ -163,7 +155,8 @@ pub(crate) fn drive_share(load: Load, state: &RunState) -> Result<Nanos, PerfErr
             } else {
                 consumed.bytes()
             };
-        counted_bytes.add(bytes - std::mem::replace(&mut counted, bytes));
+        load.counted_bytes
+            .add(bytes - std::mem::replace(&mut counted, bytes));
         if unfinished.backfill > 0 && consumers[tails..].iter().all(Consumer::is_done) {
             state.finish_backfill(std::mem::take(&mut unfinished.backfill));
         }

@@ -36,5 +36,3 @@ pub mod stats;
 pub mod template;
 mod threads;
 pub mod units;
-
-pub use error::PerfError;

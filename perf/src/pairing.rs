@@ -17,8 +17,8 @@ struct Partition {
     read: VecDeque<(i64, Nanos)>,
 }
 
-/// Joins produced and read batches.
-#[derive(Default)]
+/// Joins produced and read batches. A clone has the same batches, for another load thread.
+#[derive(Clone, Default)]
 pub struct Pairing {
     partitions: Arc<Mutex<HashMap<i32, Partition>>>,
 }
@@ -31,13 +31,6 @@ pub struct Pair {
 }
 
 impl Pairing {
-    /// A handle to the same batches, for another load thread.
-    pub(crate) fn share(&self) -> Pairing {
-        Pairing {
-            partitions: self.partitions.clone(),
-        }
-    }
-
     fn lock(&self) -> MutexGuard<'_, HashMap<i32, Partition>> {
         self.partitions.lock().expect("no load thread has panicked")
     }

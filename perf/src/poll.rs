@@ -21,7 +21,6 @@ pub struct Ready {
     pub token: u64,
     /// Also set on errors and hang-ups: reading tells which.
     pub readable: bool,
-    pub writable: bool,
 }
 
 impl Poll {
@@ -52,11 +51,6 @@ impl Poll {
         self.control(libc::EPOLL_CTL_MOD, socket.as_raw_fd(), token, wanted)
     }
 
-    /// Must come before the socket is closed where a duplicate of it stays open.
-    pub fn remove(&self, socket: &impl AsRawFd) -> Result<(), PerfError> {
-        self.control(libc::EPOLL_CTL_DEL, socket.as_raw_fd(), 0, false)
-    }
-
     fn control(
         &self,
         operation: i32,
@@ -78,20 +72,13 @@ impl Poll {
         Ok(())
     }
 
-    /// Waits until a socket is ready or `timeout` is over (`None`: for ever), and puts the ready ones in `ready`.
-    pub fn wait(
-        &mut self,
-        timeout: Option<Duration>,
-        ready: &mut Vec<Ready>,
-    ) -> Result<(), PerfError> {
+    /// Waits until a socket is ready or `timeout` is over, and puts the ready ones in `ready`.
+    pub fn wait(&mut self, timeout: Duration, ready: &mut Vec<Ready>) -> Result<(), PerfError> {
         ready.clear();
-        let timeout = timeout.map(|timeout| libc::timespec {
+        let timeout = libc::timespec {
             tv_sec: timeout.as_secs().min(i32::MAX as u64) as libc::time_t,
             tv_nsec: timeout.subsec_nanos().into(),
-        });
-        let timeout = timeout
-            .as_ref()
-            .map_or(std::ptr::null(), std::ptr::from_ref);
+        };
         // The C library has no epoll_pwait2 everywhere, and epoll_wait counts in milliseconds.
         // SAFETY: the buffer has room for EVENTS_MAX events, the timeout lives through the call, no signal mask is set.
         let count = unsafe {
@@ -100,7 +87,7 @@ impl Poll {
                 self.epoll.as_raw_fd(),
                 self.events.as_mut_ptr(),
                 EVENTS_MAX as i32,
-                timeout,
+                std::ptr::from_ref(&timeout),
                 std::ptr::null::<libc::sigset_t>(),
                 0usize,
             )
@@ -120,7 +107,6 @@ impl Poll {
             ready.push(Ready {
                 token,
                 readable: flags & !(libc::EPOLLOUT as u32) != 0,
-                writable: flags & libc::EPOLLOUT as u32 != 0,
             });
         }
         Ok(())
@@ -159,7 +145,7 @@ pub fn exact_timers() {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::io::Write;
+    use std::io::{Read, Write};
     use std::os::unix::net::UnixStream;
 
     #[test]
@@ -168,32 +154,28 @@ mod tests {
         let mut poll = Poll::new().expect("epoll");
         poll.add(&far, 42).expect("added");
         let mut ready = Vec::new();
-        poll.wait(Some(Duration::ZERO), &mut ready).expect("waits");
+        poll.wait(Duration::ZERO, &mut ready).expect("waits");
         assert_eq!(ready, []);
         near.write_all(b"x").expect("writes");
         for _ in 0..2 {
-            poll.wait(None, &mut ready).expect("waits");
+            poll.wait(Duration::MAX, &mut ready).expect("waits");
             assert_eq!(
                 ready,
                 [Ready {
                     token: 42,
-                    readable: true,
-                    writable: false
+                    readable: true
                 }]
             );
         }
+        (&far).read_exact(&mut [0]).expect("reads");
         poll.want_write(&far, 42, true).expect("changed");
-        poll.wait(None, &mut ready).expect("waits");
+        poll.wait(Duration::MAX, &mut ready).expect("waits");
         assert_eq!(
             ready,
             [Ready {
                 token: 42,
-                readable: true,
-                writable: true
+                readable: false
             }]
         );
-        poll.remove(&far).expect("removed");
-        poll.wait(Some(Duration::ZERO), &mut ready).expect("waits");
-        assert_eq!(ready, []);
     }
 }

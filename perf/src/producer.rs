@@ -140,10 +140,7 @@ impl Producer {
             let template = &self.templates[self.next];
             self.next = (self.next + 1) % self.templates.len();
             self.correlation = self.correlation.wrapping_add(1);
-            let carried = Payload {
-                bytes: template.batch_bytes,
-                records: template.records,
-            };
+            let carried = template.payload;
             allowance.spend(carried.bytes);
             self.outbox.push(Rc::clone(template), self.correlation);
             self.in_flight.push_back(Sent {

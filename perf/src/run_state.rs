@@ -1,7 +1,8 @@
 //! The state that the load threads of a run share: which connections have finished, and the combined result.
 
 use crate::clock::{self, Nanos};
-use crate::driver::{Load, LoadResult};
+use crate::connect::Connected;
+use crate::driver::LoadResult;
 use crate::producer::EndToEnd;
 use crate::stats::{Latencies, RunStats, Window};
 use std::sync::atomic::Ordering::SeqCst;
@@ -17,11 +18,11 @@ pub(crate) struct Connections {
 }
 
 impl Connections {
-    pub fn of(load: &Load) -> Connections {
+    pub fn of(own: &Connected) -> Connections {
         Connections {
-            producers: load.producers.len(),
-            consumers: load.consumers.len(),
-            backfill: load.backfill.len(),
+            producers: own.producers.len(),
+            consumers: own.consumers.len(),
+            backfill: own.backfill.len(),
         }
     }
 }
@@ -94,9 +95,9 @@ impl RunState {
             consumed: total.consumed.fork(),
             backfilled: total.backfilled.fork(),
             end_to_end: total.end_to_end.as_ref().map(|all| EndToEnd {
-                pairing: all.pairing.share(),
+                pairing: all.pairing.clone(),
                 latencies: Latencies::default(),
-                series: all.series.share(),
+                series: all.series.clone(),
             }),
             unread: 0,
             empty_responses: 0,

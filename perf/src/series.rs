@@ -26,18 +26,13 @@ pub struct Second {
     pub max_us: Option<f64>,
 }
 
-/// Gathers the seconds of a window.
-#[derive(Debug)]
+/// Gathers the seconds of a window. A clone adds to the same series, for another load thread.
+#[derive(Clone, Debug)]
 pub struct Series(Arc<Mutex<Seconds>>);
 
 impl Series {
     pub fn new(window: Window) -> Series {
         Series(Arc::new(Mutex::new(Seconds::new(window))))
-    }
-
-    /// A handle to the same series, for another load thread.
-    pub(crate) fn share(&self) -> Series {
-        Series(self.0.clone())
     }
 
     /// Records a response at `now` to a request scheduled for `intended`. A response that is out of order counts in the latest second.

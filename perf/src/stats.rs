@@ -172,7 +172,7 @@ impl RunStats {
     /// Empty counters for one load thread, which add to the same series.
     pub(crate) fn fork(&self) -> RunStats {
         RunStats {
-            series: self.series.share(),
+            series: self.series.clone(),
             ..RunStats::new(self.window)
         }
     }

@@ -2,14 +2,15 @@
 
 use crate::error::PerfError;
 use crate::scan::{FETCH_VERSION, PRODUCE_VERSION};
+use crate::stats::Payload;
 use bytes::Bytes;
+use millrace_client::requests;
 use millrace_plumbing::time::wall_ms;
 use millrace_wire::Str;
 use millrace_wire::batch::{BatchBuilder, HEADER_BYTES};
 use millrace_wire::compress::Compression;
 use millrace_wire::fetch::{FetchPartition, FetchRequest, FetchTopic};
 use millrace_wire::frame::encode_request_pieces;
-use millrace_wire::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use millrace_wire::record::Record;
 use serde::Serialize;
 
@@ -157,9 +158,7 @@ pub struct Template {
     pub rest: Vec<Bytes>,
     /// Of the whole frame, size prefix included.
     pub frame_bytes: usize,
-    /// Of record batches in it.
-    pub batch_bytes: u64,
-    pub records: u64,
+    pub payload: Payload,
 }
 
 impl Template {
@@ -177,8 +176,7 @@ impl Template {
             prefix: prefix[..].try_into().expect("as many bytes"),
             rest: pieces,
             frame_bytes,
-            batch_bytes: 0,
-            records: 0,
+            payload: Payload::default(),
         }
     }
 
@@ -190,27 +188,12 @@ impl Template {
         acks: i16,
         timeout_ms: i32,
     ) -> Result<Template, PerfError> {
-        let partition_data = partitions
-            .iter()
-            .map(|&index| PartitionProduceData {
-                index,
-                records: Some(batch.bytes.clone()),
-            })
-            .collect();
-        let request = ProduceRequest {
-            transactional_id: None,
-            acks,
-            timeout_ms,
-            topic_data: vec![TopicProduceData {
-                name: Str::from(topic.to_string()),
-                partition_data,
-                ..Default::default()
-            }],
-        };
+        let batches = partitions.iter().map(|&index| (index, batch.bytes.clone()));
+        let request = requests::produce(topic, batches, acks, timeout_ms);
         let pieces = encode_request_pieces(0, Some(CLIENT_ID.into()), &request, PRODUCE_VERSION)?;
         let mut template = Template::new(pieces);
-        template.batch_bytes = (batch.bytes.len() * partitions.len()) as u64;
-        template.records = batch.records * partitions.len() as u64;
+        template.payload.bytes = (batch.bytes.len() * partitions.len()) as u64;
+        template.payload.records = batch.records * partitions.len() as u64;
         Ok(template)
     }
 
@@ -285,8 +268,7 @@ impl FetchTemplate {
             prefix: self.prefix,
             rest: vec![Bytes::copy_from_slice(&self.rest)],
             frame_bytes: PREFIX_BYTES + self.rest.len(),
-            batch_bytes: 0,
-            records: 0,
+            payload: Payload::default(),
         }
     }
 }
@@ -296,6 +278,7 @@ mod tests {
     use super::*;
     use millrace_wire::batch::Batch;
     use millrace_wire::frame::{RequestHeader, SIZE_PREFIX_BYTES};
+    use millrace_wire::produce::ProduceRequest;
     use millrace_wire::{ApiKey, Message, Reader, Request};
 
     fn decode<R: Request>(template: &Template, correlation: i32) -> (RequestHeader, R) {
@@ -338,9 +321,9 @@ mod tests {
                     assert_eq!(batch.header.record_count as usize, count);
                 }
             }
-            assert_eq!(template.records, (count * partitions.len()) as u64);
+            assert_eq!(template.payload.records, (count * partitions.len()) as u64);
             assert_eq!(
-                template.batch_bytes,
+                template.payload.bytes,
                 (batch.bytes.len() * partitions.len()) as u64
             );
         }

@@ -117,12 +117,8 @@ impl LoadThreads<'_> {
             Some(first) => poll::pin_to_cpu(first.saturating_add(index))?,
             None => poll::exact_timers(),
         }
-        let own = connect(self.workload, self.targets, index, self.threads)?;
-        let count = Connections {
-            producers: own.producers.len(),
-            consumers: own.consumers.len(),
-            backfill: own.backfill.len(),
-        };
+        let mut own = connect(self.workload, self.targets, index, self.threads)?;
+        let count = Connections::of(&own);
         connected
             .send(count)
             .expect("the receiver waits for every sender");
@@ -133,7 +129,8 @@ impl LoadThreads<'_> {
             return Ok(None);
         };
         let cpu_before = process::cpu_seconds(libc::CLOCK_THREAD_CPUTIME_ID);
-        let end = driver::drive_share(self.load_of(index, own, schedule), &schedule.state)
+        let load = self.load_of(index, &mut own, schedule);
+        let end = driver::drive_share(own, load, &schedule.state)
             .inspect_err(|_| schedule.state.abort())?;
         Ok(Some((
             end,
@@ -142,7 +139,7 @@ impl LoadThreads<'_> {
     }
 
     /// Gives a thread's producers their share of the rate and of the bytes.
-    fn load_of(&self, index: usize, mut own: Connected, schedule: &Schedule) -> Load {
+    fn load_of(&self, index: usize, own: &mut Connected, schedule: &Schedule) -> Load {
         let producing = self.workload.producing.as_ref();
         if let Some(rate) = producing.and_then(|producing| producing.requests_per_second) {
             for (number, producer) in (index..).step_by(self.threads).zip(&mut own.producers) {
@@ -164,9 +161,6 @@ impl LoadThreads<'_> {
                     .and_then(|producing| producing.bytes_max)
                     .map(share),
             ),
-            producers: own.producers,
-            consumers: own.consumers,
-            backfill: own.backfill,
             start: schedule.start,
             window: schedule.window,
             spin: self.workload.spin,

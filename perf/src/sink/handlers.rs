@@ -1,7 +1,7 @@
 //! The sink's request handlers. Offsets advance as on a real broker, and fetches return only complete batches.
 
 use crate::scan::{Cursor, FETCH_VERSION, PRODUCE_VERSION};
-use bytes::Bytes;
+use bytes::{BufMut, Bytes};
 use millrace_wire::api_versions::{ApiVersionsRequest, ApiVersionsResponse};
 use millrace_wire::create_topics::{
     CreatableTopicResult, CreateTopicsRequest, CreateTopicsResponse,
@@ -119,18 +119,6 @@ fn close(out: &mut [u8], start: usize) {
     out[start..start + 4].copy_from_slice(&size.to_be_bytes());
 }
 
-fn put_i16(out: &mut Vec<u8>, value: usize) {
-    out.extend_from_slice(&(value as i16).to_be_bytes());
-}
-
-fn put_i32(out: &mut Vec<u8>, value: i32) {
-    out.extend_from_slice(&value.to_be_bytes());
-}
-
-fn put_i64(out: &mut Vec<u8>, value: i64) {
-    out.extend_from_slice(&value.to_be_bytes());
-}
-
 /// Records in a batch, from its header.
 fn records_in(batch: &[u8]) -> i64 {
     let count = batch.get(57..61).and_then(|bytes| bytes.first_chunk::<4>());
@@ -145,10 +133,10 @@ fn produce(frame: &[u8], memory: &mut SinkState, out: &mut Vec<u8>) -> Result<()
     cursor.i32()?;
     let start = open(out, correlation);
     let topics = cursor.count()?;
-    put_i32(out, topics as i32);
+    out.put_i32(topics as i32);
     for _ in 0..topics {
         let name = cursor.string()?;
-        put_i16(out, name.len());
+        out.put_i16(name.len() as i16);
         out.extend_from_slice(name);
         let known = std::str::from_utf8(name)
             .ok()
@@ -156,7 +144,7 @@ fn produce(frame: &[u8], memory: &mut SinkState, out: &mut Vec<u8>) -> Result<()
         let mut unknown = Topic::default();
         let topic = known.unwrap_or(&mut unknown);
         let partitions = cursor.count()?;
-        put_i32(out, partitions as i32);
+        out.put_i32(partitions as i32);
         for _ in 0..partitions {
             let index = cursor.i32()?;
             let batch = cursor.bytes()?;
@@ -174,14 +162,14 @@ fn produce(frame: &[u8], memory: &mut SinkState, out: &mut Vec<u8>) -> Result<()
             if topic.batch.is_empty() {
                 topic.batch = batch.to_vec();
             }
-            put_i32(out, index);
-            out.extend_from_slice(&code.code().to_be_bytes());
-            put_i64(out, base_offset);
-            put_i64(out, -1);
-            put_i64(out, 0);
+            out.put_i32(index);
+            out.put_i16(code.code());
+            out.put_i64(base_offset);
+            out.put_i64(-1);
+            out.put_i64(0);
         }
     }
-    put_i32(out, 0);
+    out.put_i32(0);
     if acks == 0 {
         out.truncate(start);
     } else {
@@ -209,18 +197,18 @@ pub(super) fn fetch(
     // Throttle time, error, session.
     out.extend_from_slice(&[0; 4 + 2 + 4]);
     let topics = cursor.count()?;
-    put_i32(out, topics as i32);
+    out.put_i32(topics as i32);
     let mut sent = 0;
     for _ in 0..topics {
         let name = cursor.string()?;
-        put_i16(out, name.len());
+        out.put_i16(name.len() as i16);
         out.extend_from_slice(name);
         let topic = std::str::from_utf8(name)
             .ok()
             .and_then(|name| memory.topics.get(name));
         let batch = topic.map_or(&[][..], |topic| &topic.batch[..]);
         let partitions = cursor.count()?;
-        put_i32(out, partitions as i32);
+        out.put_i32(partitions as i32);
         for _ in 0..partitions {
             let index = cursor.i32()?;
             cursor.i32()?;
@@ -235,20 +223,20 @@ pub(super) fn fetch(
                 None => ErrorCode::UnknownTopicOrPartition,
             };
             let end = known.copied().unwrap_or(-1);
-            put_i32(out, index);
-            out.extend_from_slice(&code.code().to_be_bytes());
-            put_i64(out, end);
-            put_i64(out, end);
-            put_i64(out, 0);
+            out.put_i32(index);
+            out.put_i16(code.code());
+            out.put_i64(end);
+            out.put_i64(end);
+            out.put_i64(0);
             // No aborted transactions, no other replica to read from.
-            put_i32(out, -1);
-            put_i32(out, -1);
+            out.put_i32(-1);
+            out.put_i32(-1);
             let length_at = out.len();
-            put_i32(out, 0);
+            out.put_i32(0);
             let records = records_in(batch);
             while records > 0 && offset < end && (sent == 0 || sent + batch.len() <= max_bytes) {
                 let base = offset - offset % records;
-                put_i64(out, base);
+                out.put_i64(base);
                 out.extend_from_slice(&batch[8..]);
                 offset = base + records;
                 sent += batch.len();

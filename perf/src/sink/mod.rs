@@ -143,7 +143,7 @@ impl Server {
     fn serve(&mut self, stop: &AtomicBool) -> Result<(), PerfError> {
         let mut ready: Vec<Ready> = Vec::new();
         while !stop.load(Ordering::Relaxed) {
-            self.poll.wait(Some(LOOK_UP), &mut ready)?;
+            self.poll.wait(LOOK_UP, &mut ready)?;
             let mut produced = false;
             for event in &ready {
                 if event.token == LISTENER {
@@ -251,33 +251,23 @@ impl Server {
     /// Answers waiting fetches for which there is something now, or which have waited enough.
     fn wake(&mut self, produced: bool) {
         let now = clock::now();
-        let mut failed = Vec::new();
-        for (&token, connection) in &mut self.connections {
-            let Some((deadline, frame)) = connection.waiting.take() else {
-                continue;
+        self.connections.retain(|&token, connection| {
+            let Some((deadline, frame)) = &connection.waiting else {
+                return true;
             };
-            let overdue = now >= deadline;
+            let overdue = now >= *deadline;
             if !produced && !overdue {
-                connection.waiting = Some((deadline, frame));
-                continue;
+                return true;
             }
-            let done = match fetch(&frame, &self.memory, overdue, &mut connection.out) {
-                Ok(RequestOutcome::Later(_)) => {
-                    connection.waiting = Some((deadline, frame));
-                    continue;
-                }
+            match fetch(frame, &self.memory, overdue, &mut connection.out) {
+                Ok(RequestOutcome::Later(_)) => true,
                 Ok(RequestOutcome::Produce | RequestOutcome::Other) => {
-                    send(connection, token, &self.poll)
+                    connection.waiting = None;
+                    send(connection, token, &self.poll).is_ok()
                 }
-                Err(error) => Err(error.into()),
-            };
-            if done.is_err() {
-                failed.push(token);
+                Err(_) => false,
             }
-        }
-        for token in failed {
-            self.connections.remove(&token);
-        }
+        });
     }
 }
 
