@@ -126,7 +126,6 @@ fn connect_consumers(
 ) -> Result<Vec<Consumer>, PerfError> {
     let wishes = FetchLimits {
         max_wait_ms: consuming.max_wait_ms,
-        min_bytes: 1,
         max_bytes: i32::try_from(consuming.max_bytes).unwrap_or(i32::MAX),
         partition_max_bytes: i32::try_from(consuming.partition_max_bytes).unwrap_or(i32::MAX),
     };

@@ -67,11 +67,6 @@ impl Outbox {
         self.frames.is_empty()
     }
 
-    /// Frames of which at least one byte has not left.
-    pub fn len(&self) -> usize {
-        self.frames.len()
-    }
-
     /// Writes what `stream` takes now; returns how many frames have left completely.
     pub fn write_to(&mut self, stream: &mut impl Write) -> Result<usize, PerfError> {
         let before = self.frames.len();
@@ -289,7 +284,7 @@ mod tests {
             let mut left = 0;
             while !outbox.is_empty() {
                 left += outbox.write_to(&mut socket).expect("writes");
-                assert_eq!(left + outbox.len(), sequence.len());
+                assert_eq!(left + outbox.frames.len(), sequence.len());
                 socket.blocked = false;
             }
             assert_eq!(left, sequence.len());

@@ -73,7 +73,7 @@ pub struct Producer {
     /// Sent in turn.
     templates: Rc<[Rc<Template>]>,
     next: usize,
-    pace: Pace,
+    pub pace: Pace,
     in_flight: VecDeque<Sent>,
     in_flight_max: usize,
     correlation: i32,
@@ -108,10 +108,6 @@ impl Producer {
             expects_responses: answered,
             wants_write: false,
         }
-    }
-
-    pub fn set_pace(&mut self, pace: Pace) {
-        self.pace = pace;
     }
 
     fn has_room(&self) -> bool {

@@ -5,6 +5,7 @@ use crate::run::{RunResult, Workload};
 use crate::stats::{LatencySummary, RunSummary};
 use crate::units::{show_bytes, show_us};
 use millrace_plumbing::time::wall_ms;
+use millrace_system::process::field_bytes;
 use millrace_wire::error_code;
 use serde::Serialize;
 use std::fs;
@@ -31,28 +32,18 @@ impl Machine {
     /// What can be found out; fields that cannot are empty.
     pub fn probe() -> Machine {
         let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
-        let field = |text: &str, name: &str| {
-            let line = text.lines().find(|line| line.starts_with(name));
-            let value = line.and_then(|line| line.split_once(':'));
-            value
-                .map(|(_, value)| value.trim().to_string())
-                .unwrap_or_default()
-        };
-        let memory = field(&read("/proc/meminfo"), "MemTotal");
-        let memory_kib: u64 = memory
-            .split(' ')
-            .next()
-            .and_then(|n| n.parse().ok())
-            .unwrap_or(0);
+        let cpuinfo = read("/proc/cpuinfo");
+        let model = cpuinfo.lines().find(|line| line.starts_with("model name"));
+        let model = model.and_then(|line| line.split_once(':'));
         Machine {
             kernel: read("/proc/sys/kernel/osrelease").trim().to_string(),
-            cpu_model: field(&read("/proc/cpuinfo"), "model name"),
+            cpu_model: model.map_or("", |(_, value)| value.trim()).to_string(),
             // Those of the machine, not those this thread may run on.
-            cpus: read("/proc/cpuinfo")
+            cpus: cpuinfo
                 .lines()
                 .filter(|line| line.starts_with("processor"))
                 .count(),
-            memory_bytes: memory_kib << 10,
+            memory_bytes: field_bytes(&read("/proc/meminfo"), "MemTotal:").unwrap_or(0),
         }
     }
 }

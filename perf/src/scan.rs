@@ -2,15 +2,13 @@
 //!
 //! Takes complete frames without the size prefix, and never panics. Tests compare it with the wire codec.
 
+use millrace_types::limits::BATCH_HEADER_BYTES;
 use millrace_wire::WireError;
 
 /// The last version of Produce with fixed lengths; every broker since Kafka 2.1 serves it.
 pub const PRODUCE_VERSION: i16 = 7;
 /// The last version of Fetch with fixed lengths; every broker since Kafka 2.3 serves it.
 pub const FETCH_VERSION: i16 = 11;
-
-/// Bytes of a record batch before its first record.
-const BATCH_HEADER_BYTES: usize = 61;
 
 /// Reads big-endian fields off the front of a slice.
 pub struct Cursor<'a> {

@@ -28,15 +28,26 @@ pub enum StopMode {
     Leave,
 }
 
-/// What to time.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, clap::Args)]
+#[group(skip)]
 pub struct StartupSpec {
+    /// The command that starts the broker
+    #[arg(last = true, required = true)]
     pub command: Vec<String>,
+    /// Address that the broker will listen on
+    #[arg(long, default_value = "127.0.0.1:9092", value_name = "HOST:PORT")]
     pub bootstrap: String,
-    /// Produce one record to partition 0 of this topic and wait for its acknowledgement. `create` makes the topic first.
+    /// Also wait until a record produced to this topic is acknowledged
+    #[arg(long)]
     pub topic: Option<String>,
+    /// Create the topic first
+    #[arg(long, requires = "topic")]
     pub create: bool,
+    /// Seconds to wait for the broker
+    #[arg(long = "timeout", value_name = "TIMEOUT", default_value_t = 600)]
     pub timeout_seconds: u64,
+    /// How to stop the broker after the measurement
+    #[arg(long, value_enum, default_value = "term")]
     pub end: StopMode,
 }
 

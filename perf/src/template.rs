@@ -217,7 +217,6 @@ pub struct FetchTemplate {
 #[derive(Clone, Copy, Debug)]
 pub struct FetchLimits {
     pub max_wait_ms: i32,
-    pub min_bytes: i32,
     pub max_bytes: i32,
     pub partition_max_bytes: i32,
 }
@@ -235,7 +234,7 @@ impl FetchTemplate {
             .collect();
         let request = FetchRequest {
             max_wait_ms: wishes.max_wait_ms,
-            min_bytes: wishes.min_bytes,
+            min_bytes: 1,
             max_bytes: wishes.max_bytes,
             topics: vec![FetchTopic {
                 topic: Str::from(topic.to_string()),
@@ -344,7 +343,6 @@ mod tests {
     fn patched_fetch_offsets_are_what_the_codec_reads() {
         let wishes = FetchLimits {
             max_wait_ms: 11,
-            min_bytes: 12,
             max_bytes: 13,
             partition_max_bytes: 14,
         };
@@ -356,7 +354,7 @@ mod tests {
         assert_eq!((header.correlation_id, header.version), (6, FETCH_VERSION));
         assert_eq!(
             (request.max_wait_ms, request.min_bytes, request.max_bytes),
-            (11, 12, 13)
+            (11, 1, 13)
         );
         assert_eq!((request.session_id, request.session_epoch), (0, -1));
         let asked: Vec<(i32, i64, i32)> = request.topics[0]

@@ -143,12 +143,7 @@ impl LoadThreads<'_> {
         let producing = self.workload.producing.as_ref();
         if let Some(rate) = producing.and_then(|producing| producing.requests_per_second) {
             for (number, producer) in (index..).step_by(self.threads).zip(&mut own.producers) {
-                producer.set_pace(Pace::shared(
-                    schedule.start,
-                    rate,
-                    number,
-                    schedule.producers,
-                ));
+                producer.pace = Pace::shared(schedule.start, rate, number, schedule.producers);
             }
         }
         let share = |bytes: u64| {

@@ -7,7 +7,7 @@ use crate::node::{Node, resolve};
 use crate::progress::Progress;
 use crate::report::{Report, Table};
 use crate::sink::{LogConfig, LogFile, Sink};
-use crate::startup::{self, StartupSpec, StopMode};
+use crate::startup::{self, StartupSpec};
 use crate::units::{parse_bytes, show_bytes};
 use crate::{idle, limits};
 use clap::Args;
@@ -33,26 +33,10 @@ pub struct IdleArgs {
     after_help = "Examples:\n  millrace perf startup --topic first --create -- millrace serve --data-dir /tmp/fresh"
 )]
 pub struct StartupArgs {
-    /// Address that the broker will listen on
-    #[arg(long, default_value = "127.0.0.1:9092", value_name = "HOST:PORT")]
-    bootstrap: String,
-    /// Also wait until a record produced to this topic is acknowledged
-    #[arg(long)]
-    topic: Option<String>,
-    /// Create the topic first
-    #[arg(long, requires = "topic")]
-    create: bool,
-    /// Seconds to wait for the broker
-    #[arg(long, default_value_t = 600)]
-    timeout: u64,
-    /// How to stop the broker after the measurement
-    #[arg(long, value_enum, default_value = "term")]
-    end: StopMode,
+    #[command(flatten)]
+    spec: StartupSpec,
     #[command(flatten)]
     login: LoginFlags,
-    /// The command that starts the broker
-    #[arg(last = true, required = true)]
-    command: Vec<String>,
 }
 
 #[derive(Args)]
@@ -129,15 +113,8 @@ pub fn idle(args: IdleArgs, json: Option<PathBuf>) -> Result<(), PerfError> {
 }
 
 pub fn startup(args: StartupArgs, json: Option<PathBuf>) -> Result<(), PerfError> {
-    let node = Node::find(&args.bootstrap, &access(&args.login)?)?;
-    let spec = StartupSpec {
-        command: args.command,
-        bootstrap: args.bootstrap,
-        topic: args.topic,
-        create: args.create,
-        timeout_seconds: args.timeout,
-        end: args.end,
-    };
+    let spec = args.spec;
+    let node = Node::find(&spec.bootstrap, &access(&args.login)?)?;
     let timed = startup::time(&spec, &node)?;
     let mut table = Table::default();
     table.line("process", timed.pid.to_string());

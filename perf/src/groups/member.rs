@@ -2,6 +2,7 @@
 //!
 //! A member leaves the board when it ends.
 
+use super::GroupsSpec;
 use super::board::AssignmentBoard;
 use crate::client::Client;
 use crate::error::PerfError;
@@ -29,11 +30,7 @@ pub struct Member {
     pub number: usize,
     pub coordinator: Node,
     pub group: String,
-    pub topic: String,
-    /// Of the topic.
-    pub partitions: usize,
-    pub session_timeout_ms: i32,
-    pub heartbeat_interval: Duration,
+    pub spec: GroupsSpec,
     pub board: Arc<AssignmentBoard>,
     pub commands: Receiver<MemberCommand>,
 }

@@ -150,7 +150,7 @@ pub fn measure(
     };
     let phases = run.phases();
     // Also after a failure nobody goes on.
-    let ended = run.end();
+    let ended = run.stop_members(run.running.len(), MemberCommand::Vanish);
     let phases = phases?;
     ended?;
     Ok(Rebalances {
@@ -232,10 +232,7 @@ impl Run<'_> {
                 number,
                 coordinator: self.coordinator.clone(),
                 group: self.group.clone(),
-                topic: self.spec.topic.clone(),
-                partitions: self.spec.partitions,
-                session_timeout_ms: self.spec.session_timeout_ms,
-                heartbeat_interval: Duration::from_millis(self.spec.heartbeat_interval_ms),
+                spec: self.spec.clone(),
                 board: Arc::clone(&self.board),
                 commands: listener,
             };
@@ -276,11 +273,6 @@ impl Run<'_> {
             joined(self.running.swap_remove(at))?;
         }
         Ok(())
-    }
-
-    fn end(&mut self) -> Result<(), PerfError> {
-        let all = self.running.len();
-        self.stop_members(all, MemberCommand::Vanish)
     }
 }
 

@@ -16,9 +16,9 @@ pub fn run_classic(member: Member) -> Result<(), PerfError> {
     let mut client = member.connect()?;
     let mut membership = ClassicMembership::new(
         &member.group,
-        &member.topic,
-        member.partitions,
-        member.session_timeout_ms,
+        &member.spec.topic,
+        member.spec.partitions,
+        member.spec.session_timeout_ms,
     );
     loop {
         member.board.own(member.number, &[]);
@@ -30,7 +30,8 @@ pub fn run_classic(member: Member) -> Result<(), PerfError> {
         };
         member.board.own(member.number, &assigned);
         loop {
-            match member.wait_for_command(member.heartbeat_interval) {
+            match member.wait_for_command(Duration::from_millis(member.spec.heartbeat_interval_ms))
+            {
                 Some(MemberCommand::Leave) => {
                     let response = member.call(&mut client, &membership.leave_request())?;
                     return Ok(check_leave(response.error_code)?);
@@ -65,14 +66,14 @@ fn join(
 
 pub fn run_consumer(member: Member) -> Result<(), PerfError> {
     let mut client = member.connect()?;
-    let metadata = client.metadata(&member.topic)?;
-    let missing = || PerfError::Usage(format!("topic {} no longer exists", member.topic));
+    let metadata = client.metadata(&member.spec.topic)?;
+    let missing = || PerfError::Usage(format!("topic {} no longer exists", member.spec.topic));
     let topic_id = metadata.topics.first().ok_or_else(missing)?.topic_id;
     // Hundreds of members would each hold the metadata of every partition.
     drop(metadata);
     let member_id = format!("{}-{}", member.group, member.number);
     let mut membership =
-        ConsumerMembership::new(&member.group, &member_id, &member.topic, topic_id);
+        ConsumerMembership::new(&member.group, &member_id, &member.spec.topic, topic_id);
     let mut delay = Duration::ZERO;
     loop {
         match member.wait_for_command(delay) {

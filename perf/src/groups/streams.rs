@@ -32,9 +32,9 @@ fn heartbeat(member: &Member, member_epoch: i32) -> StreamsGroupHeartbeatRequest
 fn joining(member: &Member) -> StreamsGroupHeartbeatRequest {
     let subtopology = Subtopology {
         subtopology_id: "0".into(),
-        source_topics: vec![member.topic.clone().into()],
+        source_topics: vec![member.spec.topic.clone().into()],
         state_changelog_topics: vec![TopicInfo {
-            name: changelog_of(&member.topic).into(),
+            name: changelog_of(&member.spec.topic).into(),
             ..Default::default()
         }],
         ..Default::default()

@@ -109,8 +109,8 @@ fn header(cursor: &mut Cursor<'_>) -> Result<i32, WireError> {
 /// Begins a frame whose size is not known yet; where it begins.
 fn open(out: &mut Vec<u8>, correlation: i32) -> usize {
     let start = out.len();
-    out.extend_from_slice(&[0; 4]);
-    out.extend_from_slice(&correlation.to_be_bytes());
+    out.put_i32(0);
+    out.put_i32(correlation);
     start
 }
 

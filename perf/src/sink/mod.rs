@@ -73,7 +73,8 @@ impl Sink {
 
     /// Waits until it ends, which it does by itself only where it failed.
     pub fn join(mut self) -> Result<(), PerfError> {
-        self.thread.take().map_or(Ok(()), ended)
+        let joined = self.thread.take().map_or(Ok(Ok(())), JoinHandle::join);
+        joined.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     }
 
     /// Ends it; its failure, if it failed.
@@ -86,13 +87,6 @@ impl Sink {
 impl Drop for Sink {
     fn drop(&mut self) {
         self.stop.store(true, Ordering::Relaxed);
-    }
-}
-
-fn ended(thread: JoinHandle<Result<(), PerfError>>) -> Result<(), PerfError> {
-    match thread.join() {
-        Ok(result) => result,
-        Err(panic) => std::panic::resume_unwind(panic),
     }
 }
 
