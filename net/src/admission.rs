@@ -215,13 +215,9 @@ pub(crate) struct ConnectionPermit {
 
 impl ConnectionPermit {
     /// Sets the configured listener that accepted the connection.
-    pub(crate) fn with_listener_index(
-        self: ConnectionPermit,
-        listener_index: usize,
-    ) -> ConnectionPermit {
-        let mut permit = self;
-        permit.listener_index = listener_index;
-        permit
+    pub(crate) fn with_listener_index(mut self, listener_index: usize) -> ConnectionPermit {
+        self.listener_index = listener_index;
+        self
     }
 
     pub(crate) fn listener_index(&self) -> usize {

@@ -75,8 +75,7 @@ impl GroupOffsets {
 
     /// Whether a commit would replace one that takes at least as much memory.
     pub fn has_room_for(&self, offset: &OffsetToCommit) -> bool {
-        let partitions = self.committed.get(&offset.topic);
-        let old = partitions.and_then(|partitions| partitions.get(&offset.partition));
+        let old = self.get(&offset.topic, offset.partition);
         old.is_some_and(|old| old.metadata.len() >= offset.metadata.len())
     }
 
@@ -213,8 +212,7 @@ impl GroupOffsets {
 
     /// Whether a partition has an offset, committed or in an open transaction.
     pub fn has(&self, topic: &str, partition: i32) -> bool {
-        let partitions = self.committed.get(topic);
-        partitions.is_some_and(|p| p.contains_key(&partition)) || self.is_unstable(topic, partition)
+        self.get(topic, partition).is_some() || self.is_unstable(topic, partition)
     }
 
     /// The partitions whose committed offsets match.

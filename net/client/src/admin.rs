@@ -84,21 +84,8 @@ pub fn delete_topic(cluster: &mut Cluster, name: &str) -> Result<(), ClientError
     })
 }
 
-/// Raises the number of partitions to `total`.
-pub fn create_partitions(cluster: &mut Cluster, name: &str, total: i32) -> Result<(), ClientError> {
-    send_create_partitions(cluster, name, total, false)
-}
-
-/// Checks that [`create_partitions`] would succeed, without changing the topic.
-pub fn validate_create_partitions(
-    cluster: &mut Cluster,
-    name: &str,
-    total: i32,
-) -> Result<(), ClientError> {
-    send_create_partitions(cluster, name, total, true)
-}
-
-fn send_create_partitions(
+/// Raises the partition count of a topic to `total`. With `validate_only`, the broker only checks the request.
+pub fn create_partitions(
     cluster: &mut Cluster,
     name: &str,
     total: i32,

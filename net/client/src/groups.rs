@@ -18,7 +18,9 @@ use millrace_wire::offset_commit::{
 use millrace_wire::offset_delete::{
     OffsetDeleteRequest, OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
 };
-use millrace_wire::offset_fetch::{OffsetFetchRequest, OffsetFetchRequestGroup};
+use millrace_wire::offset_fetch::{
+    OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchResponseTopic,
+};
 use millrace_wire::{ErrorCode, Request, Str};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -315,43 +317,11 @@ pub fn committed_positions(
             conn.call_at(&request, version)
         })?;
         let mut offsets = BTreeMap::new();
-        let mut add = |topic: &Str, partition: i32, offset: i64, epoch: i32, code: i16| {
-            let what =
-                || format!("the offset of partition {partition} of {topic} in group {group}");
-            ClientError::check(what, code, None)?;
-            if offset >= 0 {
-                offsets.insert(
-                    (topic.to_string(), partition),
-                    LogPosition { offset, epoch },
-                );
-            }
-            Ok::<(), ClientError>(())
-        };
         ClientError::check(what, response.error_code, None)?;
-        for topic in response.topics {
-            for p in topic.partitions {
-                add(
-                    &topic.name,
-                    p.partition_index,
-                    p.committed_offset,
-                    p.committed_leader_epoch,
-                    p.error_code,
-                )?;
-            }
-        }
+        add_positions(group, response.topics, &mut offsets)?;
         for found in response.groups.into_iter().filter(|g| g.group_id == *group) {
             ClientError::check(what, found.error_code, None)?;
-            for topic in found.topics {
-                for p in topic.partitions {
-                    add(
-                        &topic.name,
-                        p.partition_index,
-                        p.committed_offset,
-                        p.committed_leader_epoch,
-                        p.error_code,
-                    )?;
-                }
-            }
+            add_positions(group, found.topics, &mut offsets)?;
         }
         Ok(offsets)
     });
@@ -359,6 +329,26 @@ pub fn committed_positions(
         Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => Ok(BTreeMap::new()),
         done => done,
     }
+}
+
+/// Adds the positions of the partitions that have a committed offset.
+fn add_positions(
+    group: &str,
+    topics: Vec<OffsetFetchResponseTopic>,
+    positions: &mut BTreeMap<TopicPartition, LogPosition>,
+) -> Result<(), ClientError> {
+    for topic in topics {
+        for p in topic.partitions {
+            let (name, index) = (topic.name.to_string(), p.partition_index);
+            let what = || format!("the offset of partition {index} of {name} in group {group}");
+            ClientError::check(what, p.error_code, None)?;
+            let (offset, epoch) = (p.committed_offset, p.committed_leader_epoch);
+            if offset >= 0 {
+                positions.insert((name, index), LogPosition { offset, epoch });
+            }
+        }
+    }
+    Ok(())
 }
 
 /// The request that sets the offsets of an empty group, with the leader epochs that are known.

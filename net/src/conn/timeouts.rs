@@ -22,6 +22,7 @@ pub(super) struct HeldFrame {
 }
 
 /// The recent activity of a connection, which its timeouts are based on.
+#[derive(Default)]
 pub(super) struct Activity {
     /// When the current authentication or re-authentication began.
     authentication_begun: Cell<Option<rt::Mono>>,
@@ -55,18 +56,8 @@ impl Activity {
     pub(super) fn new(now: rt::Mono) -> Activity {
         Activity {
             authentication_begun: Cell::new(Some(now)),
-            in_tls_handshake: Cell::new(false),
             last_active: Cell::new(now),
-            reading: Cell::new(false),
-            waits_for_room: Cell::new(false),
-            throttled: Cell::new(false),
-            frame_begun: Cell::new(None),
-            held_frame: Cell::new(None),
-            sends_fast: Cell::new(false),
-            write_begun: Cell::new(None),
-            stalled_since: Cell::new(None),
-            finish_begun: Cell::new(None),
-            shrink: Cell::new(false),
+            ..Activity::default()
         }
     }
 

@@ -323,13 +323,13 @@ fn run_alter(mut args: Alter) -> Result<(), Failure> {
     if !changes.is_empty() {
         // Each request is atomic, but the pair is not.
         if let Some(total) = args.partitions {
-            admin::validate_create_partitions(&mut cluster, &args.name, total)?;
+            admin::create_partitions(&mut cluster, &args.name, total, true)?;
         }
         admin::alter_configs(&mut cluster, &args.name, &changes)?;
     }
     // Last, because partitions cannot be removed.
     if let Some(total) = args.partitions {
-        admin::create_partitions(&mut cluster, &args.name, total)?;
+        admin::create_partitions(&mut cluster, &args.name, total, false)?;
     }
     args.output.report(
         json!({"topic": args.name, "result": "altered"}),

@@ -97,16 +97,12 @@ impl ClassicGroup {
             }
             // The response to its last join was lost.
             GroupState::CompletingRebalance if same => self.reply_joined(&id, token, ctx),
-            GroupState::CompletingRebalance => {
-                self.update(&id, request, token, ctx);
-                self.rebalance(ctx, config);
-            }
             // A leader joins again because it wants a new assignment. For others nothing changes if their protocols are the
             // same.
             GroupState::Stable if same && !self.is_leader(&id) => {
                 self.reply_joined(&id, token, ctx)
             }
-            GroupState::Stable => {
+            GroupState::Stable | GroupState::CompletingRebalance => {
                 self.update(&id, request, token, ctx);
                 self.rebalance(ctx, config);
             }
@@ -228,22 +224,8 @@ impl ClassicGroup {
 
     // SyncGroup ------------------------------------------------------------------------------------------------------
 
-    /// Replies to the token, immediately or once the leader has sent the assignment.
+    /// Returns `None` if the token gets its reply once the leader has sent the assignment. Otherwise the caller replies.
     pub fn sync(
-        &mut self,
-        request: SyncGroup,
-        token: ReplyToken,
-        ctx: &mut GroupCtx,
-        config: &GroupConfig,
-    ) {
-        match self.try_sync(request, token, ctx, config) {
-            Ok(Some(synced)) => ctx.reply_synced(token, Ok(synced)),
-            Ok(None) => {}
-            Err(why) => ctx.reply_synced(token, Err(why)),
-        }
-    }
-
-    fn try_sync(
         &mut self,
         request: SyncGroup,
         token: ReplyToken,

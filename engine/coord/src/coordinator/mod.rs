@@ -114,9 +114,11 @@ impl GroupCoordinator {
         if let Err(why) = self.validate_join(&request) {
             return ctx.reject_join(token, &request.member, why);
         }
-        let id = request.group.clone();
+        let (id, member) = (request.group.clone(), request.member.clone());
         let config = self.config;
-        self.group_or_new(&id).join(request, token, ctx, &config);
+        if let Err(why) = self.group_or_new(&id).join(request, token, ctx, &config) {
+            ctx.reject_join(token, &member, why);
+        }
         self.finish_step(&id);
     }
 

@@ -19,21 +19,8 @@ const RETRY_BACKOFF_MS: u64 = 1_000;
 impl Group {
     // Classic protocol -----------------------------------------------------------------------------------------------
 
-    /// Replies to the token, immediately or in a later step.
+    /// Replies to the token, immediately or in a later step. The caller replies with an error.
     pub fn join(
-        &mut self,
-        request: JoinGroup,
-        token: ReplyToken,
-        ctx: &mut GroupCtx,
-        config: &GroupConfig,
-    ) {
-        let member = request.member.clone();
-        if let Err(why) = self.try_join(request, token, ctx, config) {
-            ctx.reject_join(token, &member, why);
-        }
-    }
-
-    fn try_join(
         &mut self,
         request: JoinGroup,
         token: ReplyToken,
@@ -85,10 +72,12 @@ impl Group {
             GroupKind::Empty | GroupKind::Share(_) | GroupKind::Streams(_) => {
                 Err(GroupError::UnknownMemberId)
             }
-            GroupKind::Classic(group) => return group.sync(request, token, ctx, config),
-            GroupKind::Consumer(group) => group.sync_classic(&request, ctx, config),
+            GroupKind::Classic(group) => group.sync(request, token, ctx, config),
+            GroupKind::Consumer(group) => group.sync_classic(&request, ctx, config).map(Some),
         };
-        ctx.reply_synced(token, synced);
+        if let Some(synced) = synced.transpose() {
+            ctx.reply_synced(token, synced);
+        }
     }
 
     pub fn heartbeat(

@@ -548,10 +548,9 @@ impl TxnCoordinator {
     /// # Errors
     /// The log rejects a write. The records before it do no harm.
     pub fn rewrite(&self, ids: &[String], ctx: &mut TxnCtx) -> Result<(), TxnError> {
-        let known = |id: &String| self.txns.get(id.as_str()).map(|txn| record(id, &txn.value));
         for id in ids {
-            if let Some(record) = known(id) {
-                ctx.log.append(&[record])?;
+            if let Some(txn) = self.txns.get(id.as_str()) {
+                ctx.log.append(&[record(id, &txn.value)])?;
             }
         }
         Ok(())

@@ -31,15 +31,8 @@ pub(crate) async fn handle(
         name: resource.resource_name,
         edit: edit(resource.configs),
     });
-    let altered = alter_all(service, client, wanted.collect(), request.validate_only).await;
-    let answer = |altered: AlterResult| AlterConfigsResourceResponse {
-        error_code: altered.error_code,
-        error_message: altered.error_message,
-        resource_type: altered.kind,
-        resource_name: altered.name,
-    };
     AlterConfigsResponse {
-        responses: altered.into_iter().map(answer).collect(),
+        responses: alter_all(service, client, wanted.collect(), request.validate_only).await,
         ..Default::default()
     }
 }
@@ -51,21 +44,13 @@ pub(super) struct ResourceEdit {
     pub(super) edit: Result<ConfigEdit, Rejection>,
 }
 
-/// A resource, and the result of its change.
-pub(super) struct AlterResult {
-    pub(super) kind: i8,
-    pub(super) name: Str,
-    pub(super) error_code: i16,
-    pub(super) error_message: Option<Str>,
-}
-
 /// Changes the settings of several resources, each by itself. Serves AlterConfigs and IncrementalAlterConfigs.
 pub(super) async fn alter_all(
     service: &Service,
     client: &ClientContext,
     wanted: Vec<ResourceEdit>,
     validate_only: bool,
-) -> Vec<AlterResult> {
+) -> Vec<AlterConfigsResourceResponse> {
     let image = service.engine.image();
     let advertised = service.advertised(&image);
     let counts = occurrences(
@@ -83,11 +68,11 @@ pub(super) async fn alter_all(
             Err(rejection) => Err(rejection),
         };
         let (error_code, error_message) = error_fields(altered.err());
-        AlterResult {
-            kind,
-            name,
+        AlterConfigsResourceResponse {
             error_code,
             error_message,
+            resource_type: kind,
+            resource_name: name,
         }
     };
     for_each(wanted, one).await

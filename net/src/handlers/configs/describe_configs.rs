@@ -4,6 +4,7 @@ use crate::advertised::AdvertisedBrokers;
 use crate::authorizer::Authorizer;
 use crate::client_context::ClientContext;
 use crate::handlers::common::items::deduplicate;
+use crate::handlers::common::rejection::{Rejection, error_fields};
 use crate::handlers::common::response::impl_has_error;
 use crate::handlers::configs::resource::{self as resources, ConfigResource};
 use crate::handlers::configs::{broker_loggers, network_settings, node_report};
@@ -55,15 +56,23 @@ pub(crate) async fn handle(
     let mut results = Vec::new();
     let mut entries = 0;
     for requested in deduplicate(request.resources, resource) {
-        let result = if entries >= ENTRIES_MAX {
-            too_many(requested)
+        let described = if entries >= ENTRIES_MAX {
+            Err(too_many())
         } else if node_report::is_requested(&requested) {
-            node_report::describe(service, &authorizer, requested).await
+            node_report::describe(service, &authorizer).await
         } else {
-            describe_resource(service, &advertised, &authorizer, requested, shown)
+            describe_resource(service, &advertised, &authorizer, &requested, shown)
         };
-        entries += result.configs.len();
-        results.push(result);
+        let (error_code, error_message) = error_fields(described.as_ref().err().cloned());
+        let configs = described.unwrap_or_default();
+        entries += configs.len();
+        results.push(DescribeConfigsResult {
+            error_code,
+            error_message,
+            resource_type: requested.resource_type,
+            resource_name: requested.resource_name,
+            configs,
+        });
         rt::yield_if_needed().await;
     }
     DescribeConfigsResponse {
@@ -72,54 +81,37 @@ pub(crate) async fn handle(
     }
 }
 
-fn too_many(requested: DescribeConfigsResource) -> DescribeConfigsResult {
+fn too_many() -> Rejection {
     let why = format!(
         "The response has reached the limit of {ENTRIES_MAX} configs. Describe fewer resources per request."
     );
-    DescribeConfigsResult {
-        error_code: ErrorCode::PolicyViolation.code(),
-        error_message: Some(why.into()),
-        resource_type: requested.resource_type,
-        resource_name: requested.resource_name,
-        ..Default::default()
-    }
+    Rejection::new(ErrorCode::PolicyViolation, why)
 }
 
 fn describe_resource(
     service: &Service,
     advertised: &AdvertisedBrokers<'_>,
     authorizer: &Authorizer,
-    requested: DescribeConfigsResource,
+    requested: &DescribeConfigsResource,
     shown: DescribeOptions,
-) -> DescribeConfigsResult {
-    let image = advertised.image;
-    let mut result = DescribeConfigsResult {
-        resource_type: requested.resource_type,
-        resource_name: requested.resource_name,
-        ..Default::default()
-    };
-    let (kind, name) = (requested.resource_type, &*result.resource_name);
-    let may_describe = resources::authorize(authorizer, Operation::DescribeConfigs, kind, name);
-    let configs = may_describe.and_then(|()| {
-        if kind == resource::BROKER_LOGGER {
-            return broker_loggers::describe(service, advertised, name);
-        }
+) -> Result<Vec<DescribeConfigsResourceResult>, Rejection> {
+    let (kind, name) = (requested.resource_type, &*requested.resource_name);
+    resources::authorize(authorizer, Operation::DescribeConfigs, kind, name)?;
+    let mut configs = if kind == resource::BROKER_LOGGER {
+        broker_loggers::describe(service, advertised, name)?
+    } else {
         let resource = ConfigResource::find(advertised, kind, name)?;
-        Ok(settings(service, image, resource, shown))
-    });
-    // An empty list means all, as null does.
-    let keys = requested.configuration_keys.filter(|keys| !keys.is_empty());
-    let wanted = |config: &DescribeConfigsResourceResult| {
-        keys.as_ref().is_none_or(|keys| keys.contains(&config.name))
+        settings(service, advertised.image, resource, shown)
     };
-    match configs {
-        Ok(configs) => result.configs = configs.into_iter().filter(wanted).collect(),
-        Err(rejection) => {
-            result.error_code = rejection.code.code();
-            result.error_message = Some(rejection.message.into());
-        }
+    // An empty list means all, as null does.
+    if let Some(keys) = requested
+        .configuration_keys
+        .as_ref()
+        .filter(|keys| !keys.is_empty())
+    {
+        configs.retain(|config| keys.contains(&config.name));
     }
-    result
+    Ok(configs)
 }
 
 fn settings(

@@ -4,7 +4,7 @@
 use crate::client_context::ClientContext;
 use crate::handlers::common::rejection::Rejection;
 use crate::handlers::common::response::impl_has_error;
-use crate::handlers::configs::alter_configs::{AlterResult, ResourceEdit, alter_all, null_value};
+use crate::handlers::configs::alter_configs::{ResourceEdit, alter_all, null_value};
 use crate::service::Service;
 use millrace_meta::{ConfigEdit, ConfigOp};
 use millrace_wire::ErrorCode;
@@ -32,14 +32,16 @@ pub(crate) async fn handle(
             .map(ConfigEdit::Incremental),
     });
     let altered = alter_all(service, client, wanted.collect(), request.validate_only).await;
-    let answer = |altered: AlterResult| AlterConfigsResourceResponse {
-        error_code: altered.error_code,
-        error_message: altered.error_message,
-        resource_type: altered.kind,
-        resource_name: altered.name,
-    };
+    let responses = altered
+        .into_iter()
+        .map(|altered| AlterConfigsResourceResponse {
+            error_code: altered.error_code,
+            error_message: altered.error_message,
+            resource_type: altered.resource_type,
+            resource_name: altered.resource_name,
+        });
     IncrementalAlterConfigsResponse {
-        responses: altered.into_iter().map(answer).collect(),
+        responses: responses.collect(),
         ..Default::default()
     }
 }

@@ -9,9 +9,7 @@ use millrace_engine::api::NodeReport;
 use millrace_meta::access::Operation;
 use millrace_wire::Str;
 use millrace_wire::config_codes::{resource, source};
-use millrace_wire::describe_configs::{
-    DescribeConfigsResource, DescribeConfigsResourceResult, DescribeConfigsResult,
-};
+use millrace_wire::describe_configs::{DescribeConfigsResource, DescribeConfigsResourceResult};
 
 pub(super) fn is_requested(requested: &DescribeConfigsResource) -> bool {
     let keys = requested.configuration_keys.as_deref();
@@ -23,30 +21,7 @@ pub(super) fn is_requested(requested: &DescribeConfigsResource) -> bool {
 pub(super) async fn describe(
     service: &Service,
     authorizer: &Authorizer,
-    requested: DescribeConfigsResource,
-) -> DescribeConfigsResult {
-    let mut result = DescribeConfigsResult {
-        resource_type: requested.resource_type,
-        resource_name: requested.resource_name,
-        ..Default::default()
-    };
-    match report(service, authorizer).await {
-        Ok(json) => result.configs.push(DescribeConfigsResourceResult {
-            name: Str::from_static(NodeReport::CONFIG_NAME),
-            value: Some(json.into()),
-            read_only: true,
-            config_source: source::DEFAULT,
-            ..Default::default()
-        }),
-        Err(rejection) => {
-            result.error_code = rejection.code.code();
-            result.error_message = Some(rejection.message.into());
-        }
-    }
-    result
-}
-
-async fn report(service: &Service, authorizer: &Authorizer) -> Result<String, Rejection> {
+) -> Result<Vec<DescribeConfigsResourceResult>, Rejection> {
     // The same permission as for DescribeQuorum and DescribeLogDirs, which the report complements.
     if !authorizer.cluster(Operation::Describe) {
         return Err(Rejection::cluster_denied());
@@ -57,5 +32,12 @@ async fn report(service: &Service, authorizer: &Authorizer) -> Result<String, Re
         .topics()
         .filter(|topic| !authorizer.can_describe_topic(&topic.name));
     report.hidden_partitions = hidden.map(|topic| topic.partitions.len() as u64).sum();
-    Ok(serde_json::to_string(&report).expect("plain data serialises"))
+    let json = serde_json::to_string(&report).expect("plain data serialises");
+    Ok(vec![DescribeConfigsResourceResult {
+        name: Str::from_static(NodeReport::CONFIG_NAME),
+        value: Some(json.into()),
+        read_only: true,
+        config_source: source::DEFAULT,
+        ..Default::default()
+    }])
 }

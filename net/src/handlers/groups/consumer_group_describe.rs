@@ -60,8 +60,9 @@ impl GroupDescription for DescribedGroup {
 }
 
 fn respond(group: Str, described: Result<DescribedConsumerGroup, GroupError>) -> DescribedGroup {
-    let described = match described {
+    match described {
         Ok(known) => DescribedGroup {
+            group_id: group,
             group_state: Str::from_static(known.state.name()),
             group_epoch: known.epoch,
             // A group without members has nothing to assign.
@@ -74,18 +75,13 @@ fn respond(group: Str, described: Result<DescribedConsumerGroup, GroupError>) ->
             members: known.members.into_iter().map(member).collect(),
             ..Default::default()
         },
-        Err(error) => DescribedGroup {
-            error_code: errors::group(error).code(),
-            error_message: Some(match error {
-                GroupError::GroupIdNotFound => format!("Group {group} not found.").into(),
-                other => other.to_string().into(),
-            }),
-            ..Default::default()
-        },
-    };
-    DescribedGroup {
-        group_id: group,
-        ..described
+        Err(error) => {
+            let message = match error {
+                GroupError::GroupIdNotFound => format!("Group {group} not found."),
+                other => other.to_string(),
+            };
+            DescribedGroup::rejected(group, Rejection::new(errors::group(error), message))
+        }
     }
 }
 

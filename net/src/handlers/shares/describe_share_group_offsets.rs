@@ -4,7 +4,7 @@ use crate::authorizer::Authorizer;
 use crate::client_context::ClientContext;
 use crate::errors;
 use crate::handlers::common::items::for_each;
-use crate::handlers::common::rejection::{GROUP_DENIED, TOPIC_DENIED};
+use crate::handlers::common::rejection::{GROUP_DENIED, Rejection, error_fields};
 use crate::handlers::common::response::impl_has_error;
 use crate::service::Service;
 use millrace_coord::share::types::{ShareError, ShareOffset};
@@ -91,22 +91,14 @@ async fn describe(
     let mut topics: Vec<_> = found.into_iter().map(topic).collect();
     topics.retain(|topic| !is_for_all || authorizer.can_describe_topic(&topic.topic_name));
     for (requested, may_describe) in unknown {
-        let missing = |index| {
-            if may_describe {
-                DescribedShareOffset {
-                    partition_index: index,
-                    start_offset: -1,
-                    ..Default::default()
-                }
-            } else {
-                DescribedShareOffset {
-                    partition_index: index,
-                    start_offset: -1,
-                    error_code: ErrorCode::TopicAuthorizationFailed.code(),
-                    error_message: Some(Str::from_static(TOPIC_DENIED)),
-                    ..Default::default()
-                }
-            }
+        let (error_code, error_message) =
+            error_fields((!may_describe).then(Rejection::topic_denied));
+        let missing = |index| DescribedShareOffset {
+            partition_index: index,
+            start_offset: -1,
+            error_code,
+            error_message: error_message.clone(),
+            ..Default::default()
         };
         topics.push(DescribedShareOffsetsTopic {
             topic_name: requested.topic_name,

@@ -2,7 +2,7 @@
 
 use crate::client_context::ClientContext;
 use crate::handlers::common::change::{change_metadata_as, too_many_partitions};
-use crate::handlers::common::items::{for_each, occurrences};
+use crate::handlers::common::items::{deduplicate, for_each, occurrences};
 use crate::handlers::common::rejection::{Rejection, error_fields};
 use crate::handlers::common::response::impl_has_error;
 use crate::service::Service;
@@ -28,12 +28,7 @@ pub(crate) async fn handle(
     let authorizer = &client.authorizer(service);
     let counts = occurrences(request.topics.iter().map(|topic| topic.name.clone()));
     let counts = &counts;
-    let mut seen = std::collections::HashSet::new();
-    let topics: Vec<_> = request
-        .topics
-        .into_iter()
-        .filter(|topic| seen.insert(topic.name.clone()))
-        .collect();
+    let topics = deduplicate(request.topics, |topic| topic.name.clone());
     let image = service.engine.image();
     let may_alter = |name: &str| authorizer.topic(Operation::Alter, name);
     let allowed = topics.iter().filter(|topic| may_alter(&topic.name));

@@ -6,7 +6,7 @@ use crate::client_context::ClientContext;
 use crate::handlers::common::change::{
     NewTopic, change_metadata_as, partitions_changed, too_many_partitions, topic_of,
 };
-use crate::handlers::common::items::{for_each, occurrences};
+use crate::handlers::common::items::{deduplicate, for_each, occurrences};
 use crate::handlers::common::rejection::{METADATA_TOPIC, Rejection};
 use crate::handlers::common::response::impl_has_error;
 use crate::service::Service;
@@ -69,14 +69,9 @@ pub(crate) async fn handle(
         }
     };
     let mut topics = for_each(single, one).await;
-    let mut answered = std::collections::HashSet::new();
-    for topic in repeated {
-        if answered.insert(topic.name.clone()) {
-            topics.push(error_result(
-                topic.name,
-                Rejection::new(ErrorCode::InvalidRequest, "Duplicate topic name."),
-            ));
-        }
+    for topic in deduplicate(repeated, |topic| topic.name.clone()) {
+        let rejection = Rejection::new(ErrorCode::InvalidRequest, "Duplicate topic name.");
+        topics.push(error_result(topic.name, rejection));
     }
     CreateTopicsResponse {
         topics,
