@@ -6,7 +6,7 @@ mod parts;
 mod writer;
 
 use crate::journal::entry::JournalId;
-use crate::log::corruption::is_corruption;
+use crate::log::corruption::{invalid_data, is_corruption};
 use crate::log::pieces::{Pieces, Section};
 use crate::log::state::{FORMAT, FORMAT_PLAIN, FORMAT_SPILLED};
 use crate::manifest::Manifest;
@@ -79,15 +79,14 @@ impl Checkpoint {
         home_dir: impl AsyncFnOnce() -> io::Result<PathBuf>,
     ) -> io::Result<Checkpoint> {
         let path = Checkpoint::path(data_dir, generation, shard);
-        let invalid = |why| io::Error::new(io::ErrorKind::InvalidData, why);
         let read = async {
             let bytes = read_file(&path, BYTES_MAX).await?;
-            let body = unseal(&bytes).map_err(invalid)?;
-            let Some(list) = part_list(body).map_err(invalid)? else {
-                return Checkpoint::decode_body(body).map_err(invalid);
+            let body = unseal(&bytes).map_err(invalid_data)?;
+            let Some(list) = part_list(body).map_err(invalid_data)? else {
+                return Checkpoint::decode_body(body).map_err(invalid_data);
             };
             let parts = PartPaths::new(&home_dir().await?, generation, shard);
-            Checkpoint::decode_body(&list.assemble(&parts).await?).map_err(invalid)
+            Checkpoint::decode_body(&list.assemble(&parts).await?).map_err(invalid_data)
         };
         let name = |e: io::Error| io::Error::new(e.kind(), format!("{}: {e}", path.display()));
         read.await.map_err(name)
@@ -175,7 +174,7 @@ impl Checkpoint {
     }
 }
 
-fn with_checksum(mut body: Vec<u8>) -> Vec<u8> {
+pub(crate) fn with_checksum(mut body: Vec<u8>) -> Vec<u8> {
     let crc = crc32fast::hash(&body);
     body.put_u32_le(crc);
     body
@@ -195,7 +194,7 @@ fn seal_list(list: &PartList) -> Vec<u8> {
     with_checksum(body)
 }
 
-fn unseal(bytes: &[u8]) -> Result<&[u8], &'static str> {
+pub(crate) fn unseal(bytes: &[u8]) -> Result<&[u8], &'static str> {
     let (body, crc) = bytes.split_last_chunk::<4>().ok_or(CORRUPT)?;
     let is_intact = crc32fast::hash(body) == u32::from_le_bytes(*crc);
     is_intact.then_some(body).ok_or(CORRUPT)

@@ -3,6 +3,7 @@
 //! It is replaced atomically, and recovery ignores any journal that it does not list.
 
 use crate::journal::entry::JournalId;
+use crate::log::corruption::invalid_data;
 use millrace_base::unreadable::read_file;
 use millrace_meta::FeatureLevel;
 use millrace_rt as rt;
@@ -154,10 +155,7 @@ impl Manifest {
             } else {
                 ""
             };
-            io::Error::new(
-                io::ErrorKind::InvalidData,
-                format!("{}: {why}{advice}", path.display()),
-            )
+            invalid_data(format!("{}: {why}{advice}", path.display()))
         })
     }
 

@@ -14,7 +14,7 @@ use millrace_records::BatchHeader;
 use millrace_records::control::outcome;
 use millrace_records::key_values::{self, KeyValue};
 use millrace_rt::{self as rt, File, OpenOptions};
-use millrace_storage::log::index::segment_stem;
+use millrace_storage::log::index::segment_path;
 use millrace_types::limits::{BATCH_HEADER_BYTES, IO_BYTES_MAX};
 use millrace_types::{Offset, Producer, ProducerEpoch};
 use std::collections::{BTreeMap, BTreeSet};
@@ -320,7 +320,7 @@ async fn each_record(
     mut take: impl FnMut(Record) -> Result<(), RecordError>,
 ) -> Result<(), ScanError> {
     for part in parts {
-        let path = dir.join(segment_stem(part.file)).with_extension("log");
+        let path = segment_path(dir, part.file, "log");
         each_batch_of_file(&path, part.bytes, |header, batch| {
             if header.next_offset() <= start {
                 return Ok(());

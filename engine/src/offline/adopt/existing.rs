@@ -16,6 +16,7 @@ use millrace_meta::Image;
 use millrace_meta::producer_ids::sequential_end;
 use millrace_rt as rt;
 use millrace_storage::checkpoint::{Checkpoint, PartitionState};
+use millrace_storage::log::corruption::invalid_data;
 use millrace_storage::log::epochs::EpochHistory;
 use millrace_storage::log::transactions::TxnSpan;
 use millrace_storage::manifest::Manifest;
@@ -232,12 +233,8 @@ impl ConflictingIds {
 /// # Errors
 /// The old state is corrupt. [`ExistingState::corrupt_logs`] reports that before anything is changed.
 pub fn grown(old: PartitionState, more: PartitionState) -> io::Result<PartitionState> {
-    let mut epochs = EpochHistory::from_pairs(old.epochs).ok_or_else(|| {
-        io::Error::new(
-            io::ErrorKind::InvalidData,
-            "leader epochs in the checkpoint are not increasing",
-        )
-    })?;
+    let mut epochs = EpochHistory::from_pairs(old.epochs)
+        .ok_or_else(|| invalid_data("leader epochs in the checkpoint are not increasing"))?;
     for (epoch, begin) in more.epochs {
         epochs.observe(epoch, begin);
     }

@@ -9,7 +9,7 @@ use millrace_coord::{GROUP_TOPIC, partition_of};
 use millrace_records::key_values::{KeyValue, build, build_of_transaction, parts};
 use millrace_records::stamp;
 use millrace_rt as rt;
-use millrace_storage::log::index::segment_stem;
+use millrace_storage::log::index::segment_path;
 use millrace_types::{LeaderEpoch, Offset, Producer};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -120,7 +120,7 @@ impl<'a> File<'a> {
     }
 
     async fn end(&mut self) -> io::Result<()> {
-        let path = self.dir.join(segment_stem(self.base)).with_extension("log");
+        let path = segment_path(self.dir, self.base, "log");
         rt::fs::write_atomic(&path, &self.bytes).await?;
         self.base = self.next;
         self.bytes.clear();

@@ -7,7 +7,7 @@ use millrace_records::control::marker_outcome;
 use millrace_rt::{self as rt, DirectBuf, File, OpenOptions};
 use millrace_storage::checkpoint::SegmentState;
 use millrace_storage::log::epochs::EpochHistory;
-use millrace_storage::log::index::{SegmentIndex, segment_stem};
+use millrace_storage::log::index::{SegmentIndex, segment_path};
 use millrace_storage::log::max_timestamp::MaxTimestamp;
 use millrace_storage::log::producers::ProducerStates;
 use millrace_storage::log::segment::{SegmentFiles, UnsavedChecksums};
@@ -16,7 +16,7 @@ use millrace_storage::log::transactions::{Transactions, TxnSpan};
 use millrace_types::limits::{BLOCK_BYTES, IO_BYTES_MAX};
 use millrace_types::{LeaderEpoch, Offset};
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::rc::Rc;
 
 const SMALL_FILE_BYTES_MAX: u64 = 64 << 20;
@@ -194,9 +194,7 @@ async fn bases(dir: &Path) -> Result<Vec<Offset>, ScanError> {
 
 /// Adds producers whose batches retention has deleted. Only the newest snapshot has them.
 async fn snapshot(dir: &Path, scanned: &mut ScannedPartition) -> Result<(), ScanError> {
-    let path = dir
-        .join(segment_stem(scanned.end))
-        .with_extension("snapshot");
+    let path = segment_path(dir, scanned.end, "snapshot");
     let known = read_small(&path, source::producers).await?;
     // Without a file there is nothing to add. A corrupt one was an error above.
     let mut known = known.unwrap_or_default();
@@ -389,7 +387,7 @@ async fn segment(
     walk: &mut Walk,
     to: Option<&SegmentFiles>,
 ) -> Result<(SegmentState, SegmentIndex), ScanError> {
-    let path: PathBuf = dir.join(segment_stem(file)).with_extension("log");
+    let path = segment_path(dir, file, "log");
     let name = path.display().to_string();
     let failed = |error: io::Error| ScanError::File {
         path: name.clone(),
@@ -405,17 +403,8 @@ async fn segment(
         return Err(scan_error(0, why));
     }
     walk.pass_gap(base).map_err(|why| scan_error(0, why))?;
-    let mut state = SegmentState {
-        base,
-        bytes: 0,
-        next_offset: base,
-        max_timestamp_ms: -1,
-        max_timestamp_offset: base,
-        closed: true,
-        finished: true,
-        sums: UnsavedChecksums::default(),
-    };
     walk.newest = MaxTimestamp::none(base);
+    let mut state = SegmentState::finalized(base, 0, base, walk.newest);
     let mut index = SegmentIndex::default();
     let mut walker = Walker::default();
     let file = File::open(&path, OpenOptions::new().read(true))

@@ -5,7 +5,7 @@ use millrace_rt as rt;
 use millrace_storage::checkpoint::Checkpoint;
 use millrace_storage::journal::digest::{Digest, SegmentName};
 use millrace_storage::journal::entry::CommitHeader;
-use millrace_storage::log::index::segment_stem;
+use millrace_storage::log::index::segment_path;
 use millrace_types::{JournalSequence, Offset};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -57,7 +57,7 @@ impl JournalReferences {
     ) -> Vec<(PathBuf, Range<u64>)> {
         let path = |segment: &SegmentName| {
             let dir = data_dir.join("topics").join(&segment.dir);
-            dir.join(segment_stem(segment.base)).with_extension("log")
+            segment_path(&dir, segment.base, "log")
         };
         let spans = self.0.get(&sequence).into_iter().flatten();
         spans

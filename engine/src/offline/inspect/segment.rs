@@ -12,7 +12,7 @@ use millrace_rt::{self as rt, File, OpenOptions};
 use millrace_storage::log::checksums::{block_checksum, checksum_position, load_checksums};
 use millrace_storage::log::compact::swap::COMPACTED_DIR;
 use millrace_storage::log::epochs::EpochHistory;
-use millrace_storage::log::index::{SegmentIndex, segment_stem};
+use millrace_storage::log::index::{SegmentIndex, segment_path};
 use millrace_storage::log::max_timestamp::MaxTimestamp;
 use millrace_storage::log::restore::LastBlockCopy;
 use millrace_storage::log::segment::UnsavedChecksums;
@@ -70,7 +70,7 @@ impl Expected<'_> {
         } else {
             self.dir.to_path_buf()
         };
-        dir.join(segment_stem(self.base)).with_extension(extension)
+        segment_path(&dir, self.base, extension)
     }
 
     /// Bytes in use in the last block, or 0 if it is full.

@@ -349,7 +349,7 @@ impl BatchPlan {
     ) -> Result<DecompressingValidator<'a, TaggingSink<S>>, PartitionError> {
         let record_max = RecordSizeLimit::of(&self.config);
         let window_max = self.wide_window_bytes_max;
-        DecompressingValidator::within(
+        DecompressingValidator::new(
             &self.header,
             batch,
             self.rules,

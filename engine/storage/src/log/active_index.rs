@@ -3,6 +3,7 @@
 //! The saved index is thinned, because every save rewrites the files. So is a large index in memory.
 
 use super::PartitionLog;
+use super::corruption::invalid_data;
 use super::finalize::preload_index;
 use super::index::OffsetEntry;
 use super::writeback::is_skipped;
@@ -56,7 +57,7 @@ pub async fn save_if_due(
         let (index, is_complete) = files.full_index(from, interval).await?;
         if !is_complete {
             let reason = format!("{} is corrupt or unreadable", files.log_path().display());
-            return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
+            return Err(invalid_data(reason));
         }
         restored = Some(index);
     }

@@ -3,7 +3,7 @@
 //! Age is derived from record timestamps where there are any, so a restart does not change it.
 
 use super::append::Clock;
-use super::index::segment_stem;
+use super::index::segment_path;
 use super::removal::HumanDuration;
 use super::segments::LocalSegments;
 use super::{LogState, PartitionLog, Segment};
@@ -133,7 +133,7 @@ impl PartitionLog {
 impl LocalSegments<'_> {
     /// Loads the segment's last write time from the modification time of its file, unless it is already known.
     pub(super) async fn load_last_modified(self, base: Offset) -> io::Result<()> {
-        let stat = async |dir: &Path| rt::fs::modified_ms(&segment_path(dir, base)).await;
+        let stat = async |dir: &Path| rt::fs::modified_ms(&segment_path(dir, base, "log")).await;
         let written_ms = match self.log.dir.read_unlocked(stat).await {
             // The entire segment is journal-only.
             Err(error) if error.kind() == io::ErrorKind::NotFound => rt::wall_ms(),
@@ -203,7 +203,7 @@ impl LocalSegments<'_> {
             return Ok(known);
         }
         let read = async |dir: &Path| {
-            rt::fs::read_beginnings(&[segment_path(dir, base)], BATCH_HEADER_BYTES).await
+            rt::fs::read_beginnings(&[segment_path(dir, base, "log")], BATCH_HEADER_BYTES).await
         };
         let read = self.log.dir.read_unlocked(read).await;
         let read = read.into_iter().next().expect("one result per path");
@@ -226,10 +226,6 @@ impl LocalSegments<'_> {
     }
 }
 
-fn segment_path(dir: &Path, base: Offset) -> PathBuf {
-    dir.join(segment_stem(base)).with_extension("log")
-}
-
 impl LogState {
     /// The active segment, if it predates the restart and its first timestamp is not loaded yet.
     fn reopened_segment(&self) -> Option<Offset> {
@@ -250,7 +246,7 @@ pub async fn load_first_timestamps(logs: &[Rc<PartitionLog>]) {
     let groups = reopened.chunks(FILES_PER_TASK).map(|group| async move {
         let paths = group
             .iter()
-            .map(|(p, base)| segment_path(&p.dir.path(), *base));
+            .map(|(p, base)| segment_path(&p.dir.path(), *base, "log"));
         let paths: Vec<PathBuf> = paths.collect();
         let read = rt::fs::read_beginnings(&paths, BATCH_HEADER_BYTES).await;
         let loaded = group.iter().zip(read);

@@ -1,5 +1,6 @@
 //! The block checksums of a segment, and the format of their file.
 
+use super::corruption::invalid_data;
 use millrace_base::capacity::Capacity;
 use millrace_base::unreadable::read_blocks;
 use millrace_rt::File;
@@ -84,7 +85,7 @@ pub async fn load_checksums(sum: &File, base: Offset, blocks: usize) -> io::Resu
 fn missing_checksums(base: Offset) -> io::Error {
     let reason =
         format!("block checksums of segment {base} are missing or belong to another segment");
-    io::Error::new(io::ErrorKind::InvalidData, reason)
+    invalid_data(reason)
 }
 
 fn words(bytes: &[u8]) -> Vec<u32> {
@@ -239,9 +240,8 @@ impl UnsavedChecksums {
     /// Those among the first `blocks`.
     fn through(&self, base: Offset, blocks: usize) -> io::Result<&[u32]> {
         let count = blocks.saturating_sub(self.saved);
-        self.sums.get(..count).ok_or_else(|| {
-            let reason = format!("segment {base} has more blocks than checksums");
-            io::Error::new(io::ErrorKind::InvalidData, reason)
-        })
+        self.sums
+            .get(..count)
+            .ok_or_else(|| invalid_data(format!("segment {base} has more blocks than checksums")))
     }
 }

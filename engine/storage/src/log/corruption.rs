@@ -11,6 +11,11 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::io;
 
+/// An error that [`is_corruption`] recognizes.
+pub fn invalid_data(what: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, what)
+}
+
 /// Whether the error means corrupt or missing data, as opposed to a failing device.
 pub fn is_corruption(error: &io::Error) -> bool {
     matches!(

@@ -98,21 +98,11 @@ pub struct DecompressingValidator<'a, S> {
 impl<'a, S: DecompressedSink> DecompressingValidator<'a, S> {
     /// `header` is that of `batch`.
     ///
+    /// `window_bytes_max` is the limit of [`inflate_within`].
+    ///
     /// # Errors
     /// The codec is unknown, or rejects the first bytes.
     pub fn new(
-        header: &'a BatchHeader,
-        batch: &'a [u8],
-        rules: RecordValidator,
-        record_max: RecordSizeLimit,
-        sink: S,
-    ) -> Result<DecompressingValidator<'a, S>, PartitionError> {
-        let window_bytes_max = WIDE_WINDOW_INFLATED_BYTES_MAX;
-        DecompressingValidator::within(header, batch, rules, record_max, sink, window_bytes_max)
-    }
-
-    /// Like [`DecompressingValidator::new`], with the limit of [`inflate_within`].
-    pub fn within(
         header: &'a BatchHeader,
         batch: &'a [u8],
         rules: RecordValidator,
@@ -343,7 +333,9 @@ pub fn validate_blocking(
     rules: RecordValidator,
     record_max: RecordSizeLimit,
 ) -> Result<Summary, PartitionError> {
-    let mut validator = DecompressingValidator::new(header, batch, rules, record_max, DiscardSink)?;
+    let window = WIDE_WINDOW_INFLATED_BYTES_MAX;
+    let mut validator =
+        DecompressingValidator::new(header, batch, rules, record_max, DiscardSink, window)?;
     loop {
         if let Some(summary) = validator.step()? {
             return Ok(summary);

@@ -1,5 +1,6 @@
 //! Reads the batch headers of a segment.
 
+use super::corruption::invalid_data;
 use super::segment::SegmentFiles;
 use millrace_base::unreadable::unreadable_block;
 use millrace_records::BatchHeader;
@@ -38,10 +39,7 @@ impl<'a> HeaderScan<'a> {
         let header = BatchHeader::parse(&header_bytes).map_err(|error| {
             let path = self.files.log_path();
             let at = self.position;
-            io::Error::new(
-                io::ErrorKind::InvalidData,
-                format!("{}: byte {at}: {error}", path.display()),
-            )
+            invalid_data(format!("{}: byte {at}: {error}", path.display()))
         })?;
         let position = self.position;
         let batch_end = position + header.size as u64;

@@ -4,6 +4,7 @@
 
 use millrace_types::Offset;
 use millrace_types::prefetch::prefetch;
+use std::path::{Path, PathBuf};
 
 const OFFSET_ENTRY_BYTES: usize = 8;
 const TIME_ENTRY_BYTES: usize = 12;
@@ -292,6 +293,10 @@ impl SegmentIndex {
 /// File name stem of a segment: Kafka's twenty digits.
 pub fn segment_stem(base: Offset) -> String {
     format!("{base:020}")
+}
+
+pub fn segment_path(dir: &Path, base: Offset, extension: &str) -> PathBuf {
+    dir.join(segment_stem(base)).with_extension(extension)
 }
 
 /// Parses the base offset from the name of a `.log` file.

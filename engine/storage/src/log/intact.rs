@@ -3,7 +3,7 @@
 //! A fetch rejects every batch in a block whose checksum does not match. These scans judge each batch by its own CRC-32C instead, and
 //! resume after corruption. That CRC omits the base offset and the leader epoch, so the caller needs other evidence for those.
 
-use super::index::segment_stem;
+use super::index::segment_path;
 use super::{PartitionLog, tail_chunk};
 use bytes::Bytes;
 use millrace_base::unreadable::LossyFile;
@@ -13,7 +13,7 @@ use millrace_types::Offset;
 use millrace_types::limits::{BATCH_BYTES_MAX, BATCH_HEADER_BYTES, BLOCK_BYTES};
 use std::io;
 use std::ops::Range;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 const BLOCK: u64 = BLOCK_BYTES as u64;
 const READ_BYTES: u64 = 256 << 10;
@@ -23,10 +23,6 @@ const READ_BYTES: u64 = 256 << 10;
 pub struct IntactBatch {
     pub header: BatchHeader,
     pub bytes: Bytes,
-}
-
-pub(super) fn log_path(dir: &Path, base: Offset) -> PathBuf {
-    dir.join(segment_stem(base)).with_extension("log")
 }
 
 /// The log file of a segment, read without its block checksums.
@@ -43,7 +39,7 @@ pub(super) struct RawSegment {
 
 impl RawSegment {
     pub async fn open(dir: &Path, offsets: Range<Offset>, bytes: u64) -> io::Result<RawSegment> {
-        let path = log_path(dir, offsets.start);
+        let path = segment_path(dir, offsets.start, "log");
         let (size, file) = match File::open(&path, OpenOptions::new().read(true)).await {
             Ok(file) => (file.size().await?, Some(file)),
             Err(error) if error.kind() == io::ErrorKind::NotFound => (0, None),

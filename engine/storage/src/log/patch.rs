@@ -5,8 +5,9 @@
 
 use super::PartitionLog;
 use super::checksums::{block_checksum, encode_checksums};
-use super::corruption::is_corrupt_or_unreadable;
-use super::intact::{IntactBatch, RawSegment, log_path};
+use super::corruption::{invalid_data, is_corrupt_or_unreadable};
+use super::index::segment_path;
+use super::intact::{IntactBatch, RawSegment};
 use super::segment::UnsavedChecksums;
 use millrace_rt::{self as rt, DirectBuf, File, OpenOptions, Permit};
 use millrace_types::Offset;
@@ -51,7 +52,7 @@ pub async fn repair_segment(
     let (mut repair, sums) = SegmentRepair::open(log, base).await?;
     let patched = match sums {
         Some(sums) => repair.patch_blocks(&sums, sources).await,
-        None => Err(corrupt("the block checksums are missing or corrupt".into())),
+        None => Err(invalid_data("the block checksums are missing or corrupt")),
     };
     if patched.as_ref().is_err_and(is_corrupt_or_unreadable) {
         // The checksums may be what is corrupt.
@@ -64,10 +65,6 @@ pub async fn repair_segment(
         }
     }
     patched
-}
-
-fn corrupt(what: String) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, what)
 }
 
 fn segment_changed() -> io::Error {
@@ -106,7 +103,7 @@ impl<'a> SegmentRepair<'a> {
         };
         let dir = log.dir.path();
         let load = async {
-            let path = log_path(&dir, base).with_extension("sum");
+            let path = segment_path(&dir, base, "sum");
             let file = match unsaved.saved {
                 0 => None,
                 _ => Some(File::open(&path, OpenOptions::new().read(true)).await?),
@@ -181,13 +178,13 @@ impl<'a> SegmentRepair<'a> {
         }
         self.write(run_position, &run).await?;
         if let Some(offset) = unrepaired {
-            return Err(corrupt(format!(
+            return Err(invalid_data(format!(
                 "no reachable replica has the same batch at offset {offset} intact"
             )));
         }
         if replaced == 0 && self.is_finalized && !self.has_only_intact_batches().await? {
-            return Err(corrupt(
-                "a batch is corrupt although the block checksums match".into(),
+            return Err(invalid_data(
+                "a batch is corrupt although the block checksums match",
             ));
         }
         Ok(replaced)
@@ -300,7 +297,7 @@ impl<'a> SegmentRepair<'a> {
             !segment.finalized && segment.write_through.is_some()
         };
         let dir = self.log.dir.path();
-        let path = log_path(&dir, self.base);
+        let path = segment_path(&dir, self.base, "log");
         let file = File::open(
             &path,
             OpenOptions::new()
@@ -378,7 +375,7 @@ impl<'a> SegmentRepair<'a> {
         let mut content = encode_checksums(self.base, &sums, 0);
         content.resize(content.len().next_multiple_of(BLOCK_BYTES), 0);
         let _no_writeback = self.lock().await?;
-        let path = log_path(&self.log.dir.path(), self.base);
+        let path = segment_path(&self.log.dir.path(), self.base, "log");
         rt::fs::write_atomic(&path.with_extension("sum"), &content).await?;
         // A segment that was finalized while it was corrupt may be longer, and a read verifies the entire last block.
         if rt::fs::stat(&path).await?.len > self.raw.bytes {

@@ -3,6 +3,7 @@
 //! Only complete batches below the given end offset are returned.
 
 use super::cached_reads::CachedReader;
+use super::corruption::invalid_data;
 use super::index::OffsetEntry;
 use super::read_cursors::Cursor;
 use super::segments::LocalSegments;
@@ -432,12 +433,8 @@ fn select_batches(
         if at + BATCH_HEADER_BYTES > window.len() {
             break NextBatch::Needs(BATCH_HEADER_BYTES);
         }
-        let header = BatchHeader::parse(&window[at..]).map_err(|e| {
-            io::Error::new(
-                io::ErrorKind::InvalidData,
-                format!("invalid batch in segment: {e}"),
-            )
-        })?;
+        let header = BatchHeader::parse(&window[at..])
+            .map_err(|e| invalid_data(format!("invalid batch in segment: {e}")))?;
         let batch_end = at + header.size;
         if header.next_offset() > end || batch_end > left {
             break NextBatch::None;

@@ -141,7 +141,8 @@ mod tests {
             RecordValidator::of(config, NOW),
             RecordSizeLimit::of(config),
         );
-        let mut unpack = DecompressingValidator::new(&header, batch, rules, max, sink)?;
+        let window = millrace_types::limits::WIDE_WINDOW_INFLATED_BYTES_MAX;
+        let mut unpack = DecompressingValidator::new(&header, batch, rules, max, sink, window)?;
         let records = loop {
             if let Some(records) = unpack.step()? {
                 break records;

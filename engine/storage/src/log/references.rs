@@ -1,7 +1,7 @@
 //! Finds the segment files that the digests of a journal reference, after a crash.
 
 use super::directory::{SET_ASIDE_DIR, read_topic_id};
-use super::index::segment_stem;
+use super::index::segment_path;
 use crate::journal::digest::SegmentName;
 use crate::journal::rebuild::CommitRebuilder;
 use millrace_rt as rt;
@@ -15,7 +15,7 @@ pub fn commit_rebuilder(data_dir: &Path) -> CommitRebuilder {
         let data_dir = data_dir.clone();
         Box::pin(async move {
             let dir = find_directory(&data_dir, &name).await?;
-            Ok(dir.join(segment_stem(name.base)).with_extension("log"))
+            Ok(segment_path(&dir, name.base, "log"))
         })
     }))
 }

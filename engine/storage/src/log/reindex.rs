@@ -3,6 +3,7 @@
 //! They are missing or end early if the segment was corrupt or unreadable when it was finalized. An operator may also have deleted them.
 
 use super::PartitionLog;
+use super::corruption::invalid_data;
 use super::index::{SegmentIndex, segment_stem};
 use super::segment::SegmentFiles;
 use millrace_types::Offset;
@@ -62,7 +63,7 @@ async fn scan(
         .await?;
     if !is_complete {
         let reason = format!("{} is corrupt or unreadable", files.log_path().display());
-        return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
+        return Err(invalid_data(reason));
     }
     Ok((files, index))
 }

@@ -4,7 +4,7 @@
 //! found would wait for a fetch or the scrubber. Older releases ignore markers.
 
 use super::corruption::RepairStatus;
-use super::index::segment_stem;
+use super::index::segment_path;
 use millrace_rt::{self as rt, File, OpenOptions};
 use millrace_types::Offset;
 use std::io;
@@ -21,8 +21,7 @@ fn extension(status: RepairStatus) -> &'static str {
 }
 
 fn path(dir: &Path, (base, status): Marker) -> PathBuf {
-    dir.join(segment_stem(base))
-        .with_extension(extension(status))
+    segment_path(dir, base, extension(status))
 }
 
 pub fn parse(name: &str) -> Option<Marker> {

@@ -6,6 +6,7 @@ use super::aborted::ABORTED_DIR;
 use super::append::Clock;
 use super::checksums::block_checksum;
 use super::compact::swap::{COMPACTED_DIR, remove_compacted_dir};
+use super::corruption::invalid_data;
 use super::epochs::EpochHistory;
 use super::index::base_of_log;
 use super::segment::{SegmentFiles, UnsavedChecksums, remove_files};
@@ -211,12 +212,8 @@ impl LogState {
         log.offline_from = state.offline_from;
         log.compaction = state.cleaned;
         log.purged_below = state.cleaned.gaps_below;
-        log.epochs = EpochHistory::from_pairs(state.epochs.clone()).ok_or_else(|| {
-            io::Error::new(
-                io::ErrorKind::InvalidData,
-                "leader epochs in the checkpoint are not increasing",
-            )
-        })?;
+        log.epochs = EpochHistory::from_pairs(state.epochs.clone())
+            .ok_or_else(|| invalid_data("leader epochs in the checkpoint are not increasing"))?;
         let now_ms = (now.as_nanos() / 1_000_000) as i64;
         for (id, batches) in &state.producers {
             log.producers.restore(*id, batches.clone(), now_ms);

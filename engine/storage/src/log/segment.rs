@@ -8,6 +8,7 @@ use super::checksums::{
     ResidentChecksums, block_checksum, checksums_in_full_blocks, encode_checksums, load_checksums,
     load_page, page_position,
 };
+use super::corruption::invalid_data;
 use super::index::{SegmentIndex, segment_stem};
 use super::io_progress::DiskIo;
 use super::read_cache::{CachedFile, ReadCache};
@@ -541,13 +542,10 @@ impl SegmentFiles {
 
     fn corrupt_block_error(&self, block: u64) -> io::Error {
         let path = self.log_path();
-        io::Error::new(
-            io::ErrorKind::InvalidData,
-            CorruptBlock {
-                path: path.display().to_string(),
-                block,
-            },
-        )
+        invalid_data(CorruptBlock {
+            path: path.display().to_string(),
+            block,
+        })
     }
 
     pub fn log_path(&self) -> PathBuf {

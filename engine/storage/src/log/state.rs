@@ -3,6 +3,7 @@
 //! Decoding checks every count against its limit and the remaining bytes before it allocates.
 
 use super::aborted::AbortedFiles;
+use super::max_timestamp::MaxTimestamp;
 use super::pieces::{Pieces, Section};
 use super::producers::{PackedProducers, StoredBatch};
 use super::segment::UnsavedChecksums;
@@ -56,6 +57,20 @@ pub struct SegmentState {
 }
 
 impl SegmentState {
+    /// A closed segment whose files are complete.
+    pub fn finalized(base: Offset, bytes: u64, next_offset: Offset, newest: MaxTimestamp) -> Self {
+        SegmentState {
+            base,
+            bytes,
+            next_offset,
+            max_timestamp_ms: newest.timestamp_ms,
+            max_timestamp_offset: newest.batch_offset,
+            closed: true,
+            finished: true,
+            sums: UnsavedChecksums::none(bytes),
+        }
+    }
+
     fn blocks(&self) -> usize {
         self.bytes.div_ceil(BLOCK_BYTES as u64) as usize
     }

@@ -6,6 +6,7 @@
 //!
 //! A file is a series of entries, each preceded by its journal sequence, and ends with a checksum that the journal's ID seeds.
 
+use super::corruption::invalid_data;
 use super::{PartitionLog, tail_chunk};
 use crate::journal::entry::{
     CarryOver, ENTRY_HEADER_BYTES, EntryHeader, EntryKind, JournalId, body_crc,
@@ -66,7 +67,7 @@ impl StrandedFiles<'_> {
                 "{}: the file is corrupt; `millrace log verify` gives the remedy",
                 self.path(number).display()
             );
-            io::Error::new(io::ErrorKind::InvalidData, reason)
+            invalid_data(reason)
         })
     }
 }

@@ -3,10 +3,11 @@
 //! The bytes below the truncation point do not change, and journal entries from before the truncation are never replayed again.
 
 use super::append::Clock;
-use super::corruption::is_corrupt_or_unreadable;
+use super::corruption::{invalid_data, is_corrupt_or_unreadable};
 use super::epochs::EpochHistory;
 use super::header_scan::HeaderScan;
-use super::intact::{RawSegment, log_path};
+use super::index::segment_path;
+use super::intact::RawSegment;
 use super::max_timestamp::MaxTimestamp;
 use super::reset::FAILED_SWAP;
 use super::restore::restore_last_block;
@@ -289,9 +290,9 @@ async fn verify_kept_batches(dir: &Path, state: &PartitionState, to: Offset) -> 
         else {
             let what = format!(
                 "{}: the batch at byte {position} is corrupt",
-                log_path(dir, segment.base).display()
+                segment_path(dir, segment.base, "log").display()
             );
-            return Err(io::Error::new(io::ErrorKind::InvalidData, what));
+            return Err(invalid_data(what));
         };
         (position, offset) = (position + header.size as u64, header.next_offset());
     }
@@ -349,12 +350,7 @@ pub async fn truncate_offline(
     // Invalidates the earlier journal entries.
     state.truncation_generation += 1;
     let epochs = EpochHistory::from_pairs(std::mem::take(&mut state.epochs));
-    let mut epochs = epochs.ok_or_else(|| {
-        io::Error::new(
-            io::ErrorKind::InvalidData,
-            "leader epochs are not increasing",
-        )
-    })?;
+    let mut epochs = epochs.ok_or_else(|| invalid_data("leader epochs are not increasing"))?;
     epochs.truncate_to(end);
     state.epochs = epochs.pairs().to_vec();
     truncate_producer_state(state, end);
@@ -394,15 +390,7 @@ async fn truncate_segment(
     };
     let mut scan = HeaderScan::new(&files, 0, segment.bytes);
     let mut newest = MaxTimestamp::none(segment.base);
-    let mut shorter = SegmentState {
-        bytes: 0,
-        next_offset: segment.base,
-        max_timestamp_ms: -1,
-        max_timestamp_offset: segment.base,
-        closed: true,
-        finished: true,
-        ..segment.clone()
-    };
+    let mut shorter = SegmentState::finalized(base, 0, base, newest);
     while shorter.next_offset < from {
         let Some((position, header)) = scan.next().await? else {
             break;

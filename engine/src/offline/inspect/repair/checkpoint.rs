@@ -3,8 +3,8 @@
 //! Replay then starts with the journal's last unbroken run of commits. That includes all commits that the lost checkpoint needed, so the
 //! segments have everything before it.
 
+use super::Repair;
 use super::batches::IntactBatches;
-use super::{Repair, file_of};
 use crate::offline::inspect::verify::name_of;
 use hashbrown::HashMap;
 use millrace_base::unreadable::read_file;
@@ -16,7 +16,7 @@ use millrace_storage::journal::recover::JournalScan;
 use millrace_storage::log::compact::swap::{read_pending_swaps, remove_swap_files};
 use millrace_storage::log::corruption::is_corruption;
 use millrace_storage::log::derived::{DerivedState, OpenTransactions};
-use millrace_storage::log::index::base_of_log;
+use millrace_storage::log::index::{base_of_log, segment_path};
 use millrace_storage::log::max_timestamp::MaxTimestamp;
 use millrace_storage::log::references::commit_rebuilder;
 use millrace_storage::log::segment::{SegmentFiles, UnsavedChecksums, base_of_file};
@@ -184,12 +184,12 @@ impl Repair<'_> {
             let offsets = *base..bases.get(index + 1).copied().unwrap_or(Offset::MAX);
             let (segment, has_more_bytes) = scan.read_segment(dir, offsets, limit).await?;
             if segment.bytes == 0 {
-                self.evidence.copy(&file_of(dir, *base, "log")).await?;
+                self.evidence.copy(&segment_path(dir, *base, "log")).await?;
                 continue;
             }
             // The other segments keep their checksums and indexes, which the rest of the repair verifies.
             if has_more_bytes {
-                self.evidence.copy(&file_of(dir, *base, "log")).await?;
+                self.evidence.copy(&segment_path(dir, *base, "log")).await?;
                 let files =
                     SegmentFiles::with_recomputed_checksums(dir, *base, segment.bytes).await?;
                 files.truncate(segment.bytes).await?;
@@ -277,7 +277,7 @@ impl PartitionScan {
         let (base, is_last) = (offsets.start, offsets.end == Offset::MAX);
         let mut end = (!is_last).then_some(offsets.end.min(limit));
         let mut batches =
-            IntactBatches::open(&file_of(dir, base, "log"), u64::MAX, offsets).await?;
+            IntactBatches::open(&segment_path(dir, base, "log"), u64::MAX, offsets).await?;
         let (mut bytes, mut next_offset, mut newest) = (0, base, MaxTimestamp::none(base));
 
         let is_active = is_last && !is_sealed(dir, base, batches.size).await?;
@@ -313,16 +313,7 @@ impl PartitionScan {
         if let Some(end) = end.filter(|end| *end > next_offset) {
             (self.state.cleaned.gaps_below, next_offset) = (end, end);
         }
-        let segment = SegmentState {
-            base,
-            bytes,
-            next_offset,
-            max_timestamp_ms: newest.timestamp_ms,
-            max_timestamp_offset: newest.batch_offset,
-            closed: true,
-            finished: true,
-            sums: UnsavedChecksums::none(bytes),
-        };
+        let segment = SegmentState::finalized(base, bytes, next_offset, newest);
         Ok((segment, bytes < batches.size))
     }
 }
@@ -347,7 +338,7 @@ fn end_of_empty_log(checkpoint: &[u8], id: PartitionId) -> Option<Offset> {
 
 /// Whether the checksum file covers all `bytes` of the log file, which is then known to have no stale content.
 async fn is_sealed(dir: &Path, base: Offset, bytes: u64) -> io::Result<bool> {
-    if bytes == 0 || !rt::fs::exists(&file_of(dir, base, "sum")).await? {
+    if bytes == 0 || !rt::fs::exists(&segment_path(dir, base, "sum")).await? {
         return Ok(false);
     }
     let last_block = (bytes - 1) / BLOCK_BYTES as u64;

@@ -27,7 +27,7 @@ use millrace_storage::log::compact::swap::{read_pending_swaps, remove_swap_files
 use millrace_storage::log::corruption::RepairStatus;
 use millrace_storage::log::derived::OpenTransactions;
 use millrace_storage::log::directory::partition_of;
-use millrace_storage::log::index::{base_of_log, segment_stem};
+use millrace_storage::log::index::{base_of_log, segment_path};
 use millrace_storage::log::moves::resolve_interrupted_moves;
 use millrace_storage::log::references::commit_rebuilder;
 use millrace_storage::log::repair_markers;
@@ -37,7 +37,7 @@ use millrace_storage::manifest::Manifest;
 use millrace_types::owner::shard_of;
 use millrace_types::{Offset, PartitionId};
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 /// Records of one partition whose loss the operator accepts.
@@ -511,7 +511,7 @@ impl<'a> Repair<'a> {
                 let before = state.clone();
                 let keep = async |base: Offset| {
                     for extension in SEGMENT_FILES {
-                        let file = dir.join(segment_stem(base)).with_extension(extension);
+                        let file = segment_path(&dir, base, extension);
                         self.evidence.copy(&file).await?;
                     }
                     Ok(())
@@ -594,7 +594,9 @@ impl<'a> Repair<'a> {
             Subject::Sums { partition, base } => {
                 let dir = self.dir(*partition).await?;
                 let bytes = self.segment(*partition, *base).await?.bytes;
-                self.evidence.copy(&file_of(&dir, *base, "sum")).await?;
+                self.evidence
+                    .copy(&segment_path(&dir, *base, "sum"))
+                    .await?;
                 let files = SegmentFiles::with_recomputed_checksums(&dir, *base, bytes).await?;
                 files.write_all_checksums().await?;
                 files.sync().await?;
@@ -613,7 +615,9 @@ impl<'a> Repair<'a> {
                 let dir = self.dir(*partition).await?;
                 let segment = self.segment(*partition, *base).await?;
                 for extension in ["index", "timeindex"] {
-                    self.evidence.copy(&file_of(&dir, *base, extension)).await?;
+                    self.evidence
+                        .copy(&segment_path(&dir, *base, extension))
+                        .await?;
                 }
                 let (bytes, sums) = (segment.bytes, &segment.sums);
                 let files = SegmentFiles::open(&dir, *base, bytes, sums, false).await?;
@@ -623,7 +627,9 @@ impl<'a> Repair<'a> {
             Subject::Padding { partition, base } => {
                 let dir = self.dir(*partition).await?;
                 let segment = self.segment(*partition, *base).await?;
-                self.evidence.copy(&file_of(&dir, *base, "log")).await?;
+                self.evidence
+                    .copy(&segment_path(&dir, *base, "log"))
+                    .await?;
                 let (bytes, sums) = (segment.bytes, &segment.sums);
                 let files = SegmentFiles::open(&dir, *base, bytes, sums, false).await?;
                 let sound = files.truncate(bytes).await?;
@@ -735,8 +741,4 @@ impl<'a> Repair<'a> {
         }
         Ok(())
     }
-}
-
-fn file_of(dir: &Path, base: Offset, extension: &str) -> PathBuf {
-    dir.join(segment_stem(base)).with_extension(extension)
 }

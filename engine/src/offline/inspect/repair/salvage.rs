@@ -4,7 +4,7 @@
 
 use super::batches::IntactBatches;
 use super::kept_journal::{KeptBatch, KeptJournal};
-use super::{Repair, file_of, find_corruption};
+use super::{Repair, find_corruption};
 use crate::node::{CORRUPT_MARKER, mark_corrupt_journal};
 use crate::offline::inspect::layout::is_damaged_journal;
 use crate::offline::inspect::verify::{has_other_replicas, name_of};
@@ -23,7 +23,7 @@ use millrace_storage::log::corruption::RepairStatus;
 use millrace_storage::log::derived::{DerivedState, OpenTransactions};
 use millrace_storage::log::directory::{METADATA_FILE, partition_metadata};
 use millrace_storage::log::epochs::EpochHistory;
-use millrace_storage::log::index::base_of_log;
+use millrace_storage::log::index::{base_of_log, segment_path};
 use millrace_storage::log::repair_markers;
 use millrace_storage::log::transactions::TxnSpan;
 use millrace_types::{LeaderEpoch, Offset, PartitionId, Producer};
@@ -174,7 +174,7 @@ impl Repair<'_> {
                 }
                 let (mut index, mut markers) = (0, repair_markers::read(&dir).await?);
                 while let Some(segment) = state.segments.get(index) {
-                    let file = file_of(&dir, segment.base, "log");
+                    let file = segment_path(&dir, segment.base, "log");
                     if segment.bytes > 0 && (is_corrupt(&dir) || is_corrupt(&file)) {
                         let (extent, bases) = self.possible_extent(&dir, state, index).await?;
                         // Another replica may have the batches intact, until the running node has failed to find them.
@@ -296,7 +296,7 @@ impl Repair<'_> {
             .take_while(|next| next.closed)
         {
             let fits = i32::try_from(next.next_offset - extent.base).is_ok();
-            if !fits || rt::fs::exists(&file_of(dir, next.base, "log")).await? {
+            if !fits || rt::fs::exists(&segment_path(dir, next.base, "log")).await? {
                 break;
             }
             extent.next_offset = next.next_offset;
@@ -314,7 +314,7 @@ impl Repair<'_> {
         old: SegmentState,
         old_bases: Vec<Offset>,
     ) -> io::Result<PathBuf> {
-        let path = file_of(dir, old.base, "log");
+        let path = segment_path(dir, old.base, "log");
         self.evidence.copy(&path).await?;
         self.evidence.copy(&path.with_extension("sum")).await?;
         let epochs = EpochHistory::from_pairs(state.epochs.clone())
@@ -393,7 +393,7 @@ impl Repair<'_> {
             return Ok(());
         }
         self.evidence
-            .copy(&file_of(dir, state.resume, "log"))
+            .copy(&segment_path(dir, state.resume, "log"))
             .await?;
         let (mut derived, mut open_at_gaps) =
             (DerivedState::resume(state)?, OpenTransactions::new());

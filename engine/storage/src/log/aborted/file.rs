@@ -3,6 +3,7 @@
 //! After the magic number, each transaction is four zigzag varints: the marker's offset and the producer ID as deltas to the preceding
 //! ones, the distance from the first offset to the marker, and the epoch. The entry has the checksum.
 
+use crate::log::corruption::invalid_data;
 use crate::log::index::segment_stem;
 use crate::log::transactions::TxnSpan;
 use bytes::BufMut;
@@ -80,10 +81,8 @@ impl AbortedFile {
             }
             bytes => bytes?,
         };
-        self.parse(&bytes).ok_or_else(|| {
-            let what = format!("{}: the file is corrupt", path.display());
-            io::Error::new(io::ErrorKind::InvalidData, what)
-        })
+        self.parse(&bytes)
+            .ok_or_else(|| invalid_data(format!("{}: the file is corrupt", path.display())))
     }
 
     fn parse(self, bytes: &[u8]) -> Option<Vec<TxnSpan>> {

@@ -1,7 +1,7 @@
 //! Derives the content of a lost file of aborted transactions from the batches of its log.
 
 use super::{Aborted, AbortedFile};
-use crate::log::corruption::is_corrupt_or_unreadable;
+use crate::log::corruption::{invalid_data, is_corrupt_or_unreadable};
 use crate::log::derived::OpenTransactions;
 use crate::log::intact::RawSegment;
 use crate::log::read::ReadRequest;
@@ -109,7 +109,7 @@ impl Aborted<'_> {
         if !derivation.open_at_gaps.is_empty() {
             let file = file.path(&dir);
             let what = format!("{} and its records are corrupt", file.display());
-            return Err(io::Error::new(io::ErrorKind::InvalidData, what));
+            return Err(invalid_data(what));
         }
         self.observe_from(state.resume, derivation, async || Ok(()))
             .await

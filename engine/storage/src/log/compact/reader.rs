@@ -1,5 +1,6 @@
 //! Reads the batches of a finalized segment in order, and verifies the CRC-32C of each. Holds at most one batch and one read in memory.
 
+use crate::log::corruption::invalid_data;
 use crate::log::segment::SegmentFiles;
 use millrace_records::BatchHeader;
 use millrace_types::limits::{BATCH_BYTES_MAX, BATCH_HEADER_BYTES, BLOCK_BYTES, IO_BYTES_MAX};
@@ -91,9 +92,6 @@ impl BatchReader {
 
     fn corrupt(&self, what: &str) -> io::Error {
         let path = self.files.log_path();
-        io::Error::new(
-            io::ErrorKind::InvalidData,
-            format!("{}: {what}", path.display()),
-        )
+        invalid_data(format!("{}: {what}", path.display()))
     }
 }

@@ -7,6 +7,7 @@ use super::filter::{BatchAction, CompactionFilter};
 use super::reader::BatchReader;
 use super::throttle::CompactionThrottle;
 use crate::log::aborted::AbortedWindow;
+use crate::log::corruption::invalid_data;
 use crate::log::index::SegmentIndex;
 use crate::log::max_timestamp::MaxTimestamp;
 use crate::log::segment::{SegmentFiles, UnsavedChecksums};
@@ -159,18 +160,14 @@ impl<'a> SegmentBuilder<'a> {
                 "{}: read-back verification failed: the data differs from what was written",
                 self.files.log_path().display()
             );
-            return Err(io::Error::new(io::ErrorKind::InvalidData, what));
+            return Err(invalid_data(what));
         }
         self.files.write_index(self.index).await?;
-        Ok(SegmentState {
-            base: self.base,
-            bytes: self.bytes,
-            next_offset: end,
-            max_timestamp_ms: self.newest.timestamp_ms,
-            max_timestamp_offset: self.newest.batch_offset,
-            closed: true,
-            finished: true,
-            sums: UnsavedChecksums::none(self.bytes),
-        })
+        Ok(SegmentState::finalized(
+            self.base,
+            self.bytes,
+            end,
+            self.newest,
+        ))
     }
 }

@@ -3,6 +3,8 @@
 //! The old segments are valid until the swap file is durable, and the new one from then on. After a crash, the next startup finishes the
 //! swap. The file is deleted once a checkpoint lists the new segment.
 
+use crate::checkpoint::{unseal, with_checksum};
+use crate::log::corruption::invalid_data;
 use crate::log::index::segment_stem;
 use crate::log::segment::{SEGMENT_EXTENSIONS, UnsavedChecksums, remove_files};
 use crate::log::state::{PartitionState, SegmentState};
@@ -111,9 +113,7 @@ impl SegmentSwap {
             out.put_i64_le(*producer);
             out.put_i64_le(marker.0);
         }
-        let crc = crc32fast::hash(&out);
-        out.put_u32_le(crc);
-        out
+        with_checksum(out)
     }
 
     /// Decodes the swap file.
@@ -121,12 +121,7 @@ impl SegmentSwap {
     /// # Errors
     /// Why the file is invalid.
     pub fn decode(bytes: &[u8]) -> Result<SegmentSwap, &'static str> {
-        const CORRUPT: &str = "checksum does not match: the file is corrupt";
-        let (body, crc) = bytes.split_last_chunk::<4>().ok_or(CORRUPT)?;
-        if crc32fast::hash(body) != u32::from_le_bytes(*crc) {
-            return Err(CORRUPT);
-        }
-        let mut r = StateReader(body);
+        let mut r = StateReader(unseal(bytes)?);
         if r.u32()? != MAGIC {
             return Err("not a segment swap file");
         }
@@ -173,7 +168,7 @@ pub async fn read_pending_swaps(data_dir: &Path) -> io::Result<Vec<(PathBuf, Seg
                 "{}: {why}; `millrace log verify` gives the remedy",
                 path.display()
             );
-            io::Error::new(io::ErrorKind::InvalidData, what)
+            invalid_data(what)
         })?;
         found.push((path, swap));
     }

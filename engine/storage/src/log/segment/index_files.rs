@@ -1,6 +1,7 @@
 //! Reads and writes the index files of a segment, and completes an index by scanning the batches that they omit.
 
 use super::{SegmentFiles, corrupt_block};
+use crate::log::corruption::invalid_data;
 use crate::log::header_scan::HeaderScan;
 use crate::log::index::{SegmentIndex, TimeEntry, segment_stem};
 use millrace_base::capacity::Capacity;
@@ -181,7 +182,7 @@ fn invalid_batch_error(files: &SegmentFiles, position: u64) -> io::Error {
         "{}: byte {position}: no valid batch of this segment starts here",
         path.display()
     );
-    io::Error::new(io::ErrorKind::InvalidData, reason)
+    invalid_data(reason)
 }
 
 fn unreadable_from_here(error: &io::Error) -> bool {
