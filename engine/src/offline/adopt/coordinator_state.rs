@@ -73,22 +73,17 @@ impl CoordinatorState {
         start: Offset,
         now_ms: i64,
     ) -> Result<(), ScanError> {
-        let mut latest = Latest::default();
-        each_record(dir, parts, start, |record| {
-            latest.take(record);
-            Ok(())
-        })
-        .await?;
+        let latest = Latest::read(dir, parts, start).await?;
         for (key, (_, value)) in latest.records {
             self.group_record(key, value, now_ms)
-                .map_err(|error| scan_error(dir, &error))?;
+                .map_err(|error| ScanError::file(dir, error))?;
         }
         for (producer, (epoch, records)) in latest.open {
             for (_, record) in records {
                 let (_, group) =
-                    kind_and_name(&record.key).map_err(|error| scan_error(dir, &error))?;
+                    kind_and_name(&record.key).map_err(|error| ScanError::file(dir, error))?;
                 check_offset(&record.key, record.value.as_deref())
-                    .map_err(|error| scan_error(dir, &error))?;
+                    .map_err(|error| ScanError::file(dir, error))?;
                 let producer = Producer {
                     id: producer,
                     epoch,
@@ -210,6 +205,16 @@ struct Latest {
 }
 
 impl Latest {
+    async fn read(dir: &Path, parts: &[SegmentExtent], start: Offset) -> Result<Latest, ScanError> {
+        let mut latest = Latest::default();
+        each_record(dir, parts, start, |record| {
+            latest.take(record);
+            Ok(())
+        })
+        .await?;
+        Ok(latest)
+    }
+
     fn take(&mut self, record: Record) {
         let (header, offset) = (record.header, record.offset);
         if header.is_control() {
@@ -260,17 +265,12 @@ pub async fn names(
     parts: &[SegmentExtent],
     start: Offset,
 ) -> Result<BTreeSet<String>, ScanError> {
-    let mut latest = Latest::default();
-    each_record(dir, parts, start, |record| {
-        latest.take(record);
-        Ok(())
-    })
-    .await?;
+    let latest = Latest::read(dir, parts, start).await?;
     let open = latest.open.into_values().flat_map(|(_, records)| records);
     let open = open.map(|(_, record)| record.key);
     let keys = latest.records.into_keys().chain(open);
     let names: Result<_, RecordError> = keys.map(|key| Ok(kind_and_name(&key)?.1)).collect();
-    names.map_err(|error| scan_error(dir, &error))
+    names.map_err(|error| ScanError::file(dir, error))
 }
 
 /// The type and the name that all keys in the groups' and the transactions' topic begin with.
@@ -303,13 +303,6 @@ fn without_members(value: &[u8], now_ms: i64) -> Result<Bytes, RecordError> {
         ..value
     };
     Ok(left.encode())
-}
-
-fn scan_error(dir: &Path, error: &RecordError) -> ScanError {
-    ScanError::File {
-        path: dir.display().to_string(),
-        why: error.to_string(),
-    }
 }
 
 /// Calls `take` with every record that has a key, from an offset on, in log order.
@@ -350,10 +343,7 @@ pub async fn each_batch_of_file(
     bytes: u64,
     mut take: impl FnMut(BatchHeader, &[u8]) -> Result<(), String>,
 ) -> Result<(), ScanError> {
-    let failed = |why: String| ScanError::File {
-        path: path.display().to_string(),
-        why,
-    };
+    let failed = |why: String| ScanError::file(path, why);
     let file = File::open(path, OpenOptions::new().read(true)).await;
     let file = file.map_err(|e| failed(e.to_string()))?;
     let (mut at, mut held) = (0, Vec::new());

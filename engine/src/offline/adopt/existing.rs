@@ -146,10 +146,7 @@ impl ExistingState {
         for state in self.states.values().filter(|state| state.id.topic == id) {
             let name = format!("{topic}-{}", state.id.index);
             let dir = layout.partition_dir(&name, id).await;
-            let dir = dir.map_err(|error| ScanError::File {
-                path: name.clone(),
-                why: error.to_string(),
-            })?;
+            let dir = dir.map_err(|error| ScanError::file(Path::new(&name), error))?;
             let parts = state.segments.iter().map(|segment| SegmentExtent {
                 file: segment.base,
                 bytes: segment.bytes,

@@ -42,6 +42,15 @@ pub enum ScanError {
     Log(String),
 }
 
+impl ScanError {
+    pub fn file(path: &Path, why: impl ToString) -> ScanError {
+        ScanError::File {
+            path: path.display().to_string(),
+            why: why.to_string(),
+        }
+    }
+}
+
 /// The state of one partition.
 #[derive(Debug)]
 pub struct ScannedPartition {
@@ -147,10 +156,7 @@ pub async fn copy(
     to: &Path,
     state: &SegmentState,
 ) -> Result<(), ScanError> {
-    let failed = |error: io::Error| ScanError::File {
-        path: to.display().to_string(),
-        why: error.to_string(),
-    };
+    let failed = |error: io::Error| ScanError::file(to, error);
     let files = SegmentFiles::open(to, state.base, 0, &UnsavedChecksums::default(), true)
         .await
         .map_err(failed)?;
@@ -160,28 +166,22 @@ pub async fn copy(
     // Offsets that were compacted away at its end still belong to it.
     again.next_offset = again.next_offset.max(state.next_offset);
     if again != *state {
-        return Err(ScanError::File {
-            path: from.display().to_string(),
-            why: format!("segment {} changed while it was being copied", state.base),
-        });
+        let why = format!("segment {} changed while it was being copied", state.base);
+        return Err(ScanError::file(from, why));
     }
     files.write_all_checksums().await.map_err(failed)?;
     files.sync().await.map_err(failed)?;
     if !files.truncate(state.bytes).await.map_err(failed)? {
-        return Err(ScanError::File {
-            path: files.log_path().display().to_string(),
-            why: "read-back verification failed: the data differs from what was written".into(),
-        });
+        let why = "read-back verification failed: the data differs from what was written";
+        return Err(ScanError::file(&files.log_path(), why));
     }
     files.write_index(index).await.map_err(failed)
 }
 
 /// Base offsets of the segments, in order.
 async fn bases(dir: &Path) -> Result<Vec<Offset>, ScanError> {
-    let entries = rt::fs::list_dir(dir).await.map_err(|e| ScanError::File {
-        path: dir.display().to_string(),
-        why: e.to_string(),
-    })?;
+    let entries = rt::fs::list_dir(dir).await;
+    let entries = entries.map_err(|error| ScanError::file(dir, error))?;
     let mut bases: Vec<Offset> = entries
         .iter()
         .filter_map(|e| e.name.strip_suffix(".log"))
@@ -214,15 +214,10 @@ pub async fn read_small<T>(
     path: &Path,
     parse: impl FnOnce(&[u8]) -> Result<T, String>,
 ) -> Result<Option<T>, ScanError> {
-    let scan_error = |why: String| ScanError::File {
-        path: path.display().to_string(),
-        why,
-    };
-    match rt::fs::read(path, SMALL_FILE_BYTES_MAX).await {
-        Ok(bytes) => parse(&bytes).map(Some).map_err(scan_error),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(scan_error(error.to_string())),
-    }
+    let read = rt::fs::unless_missing(rt::fs::read(path, SMALL_FILE_BYTES_MAX).await);
+    let bytes = read.map_err(|error| ScanError::file(path, error))?;
+    let parsed = bytes.map(|bytes| parse(&bytes)).transpose();
+    parsed.map_err(|why| ScanError::file(path, why))
 }
 
 /// State that continues from segment to segment.
@@ -388,13 +383,9 @@ async fn segment(
     to: Option<&SegmentFiles>,
 ) -> Result<(SegmentState, SegmentIndex), ScanError> {
     let path = segment_path(dir, file, "log");
-    let name = path.display().to_string();
-    let failed = |error: io::Error| ScanError::File {
-        path: name.clone(),
-        why: error.to_string(),
-    };
+    let failed = |error: io::Error| ScanError::file(&path, error);
     let scan_error = |byte: u64, why: String| ScanError::Batch {
-        path: name.clone(),
+        path: path.display().to_string(),
         byte,
         why,
     };

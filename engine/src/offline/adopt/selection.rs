@@ -133,13 +133,9 @@ async fn read(replica: &Replica) -> Result<PlannedPartition, ScanError> {
         .unwrap_or(scanned.first)
         .max(scanned.first);
     if log_start > scanned.end {
-        return Err(ScanError::File {
-            path: replica.path.display().to_string(),
-            why: format!(
-                "log start offset {log_start} is beyond log end offset {}",
-                scanned.end
-            ),
-        });
+        let end = scanned.end;
+        let why = format!("log start offset {log_start} is beyond log end offset {end}");
+        return Err(ScanError::file(&replica.path, why));
     }
     Ok(PlannedPartition {
         from: replica.path.clone(),

@@ -1,5 +1,6 @@
 //! Verifies a partition's directory against its checkpoint and the journal. Every file is classified as live, awaiting deletion or foreign.
 
+use super::journals::records_at_risk;
 use super::known::{KnownPartition, mark_found};
 use super::references::ReferencedSegments;
 use super::segment::{self, Contents, Expected};
@@ -15,13 +16,13 @@ use millrace_storage::log::epochs::EpochHistory;
 use millrace_storage::log::index::segment_stem;
 use millrace_storage::log::moves::PLACEMENT_FILE;
 use millrace_storage::log::repair_markers;
+use millrace_storage::log::segment::SEGMENT_EXTENSIONS;
 use millrace_types::{Offset, PartitionId};
 use std::io;
 use std::path::{Path, PathBuf};
 
 const IDENTITY_BYTES_MAX: u64 = 4096;
-/// Extensions of a segment's files.
-pub const SEGMENT_FILES: [&str; 4] = millrace_storage::log::segment::SEGMENT_EXTENSIONS;
+const REPORT_BUG: &str = "back up the data directory and report this as a bug";
 
 pub struct PartitionCheck<'a> {
     pub id: PartitionId,
@@ -285,7 +286,7 @@ impl PartitionCheck<'_> {
     fn wrong_state(&self, what: String) -> Finding {
         Finding::new(Level::Damage, &self.checkpoint, None, what)
             .means("the checkpointed state of the partition does not match its records")
-            .advice("back up the data directory and report this as a bug")
+            .advice(REPORT_BUG)
             .about(Subject::State { partition: self.id })
     }
 
@@ -321,14 +322,8 @@ impl PartitionCheck<'_> {
             "{}: a segment starts at offset {base}, expected {due}",
             self.known.name
         );
-        let from = due.min(base);
-        let finding = self.wrong_state(what).means(format!(
-            "acknowledged records from offset {from} on may be lost"
-        ));
-        findings.push(finding.about(Subject::Records {
-            partition: self.id,
-            from,
-        }));
+        let finding = records_at_risk(&self.checkpoint, None, what, self.id, due.min(base));
+        findings.push(finding.advice(REPORT_BUG));
     }
 
     async fn segment(
@@ -345,7 +340,7 @@ impl PartitionCheck<'_> {
                 .dir
                 .join(COMPACTED_DIR)
                 .join(segment_stem(segment.base));
-            for extension in SEGMENT_FILES {
+            for extension in SEGMENT_EXTENSIONS {
                 if rt::fs::exists(&stem.with_extension(extension)).await? {
                     unmoved.push(extension);
                 }
@@ -412,6 +407,6 @@ impl PartitionCheck<'_> {
 /// The base offset in the name of a segment file.
 fn base_of(name: &str) -> Option<Offset> {
     let (stem, extension) = name.split_once('.')?;
-    let is_segment = stem.len() == 20 && SEGMENT_FILES.contains(&extension);
+    let is_segment = stem.len() == 20 && SEGMENT_EXTENSIONS.contains(&extension);
     is_segment.then(|| stem.parse().ok()).flatten()
 }

@@ -4,6 +4,7 @@
 
 use super::directory::check_permission;
 use super::index::{BadEntry, IndexCheck};
+use super::journals::records_at_risk;
 use super::walk::{Seen, Walker};
 use super::{Finding, Level, Subject};
 use millrace_base::unreadable::LossyFile;
@@ -165,15 +166,8 @@ struct Checker<'a> {
 
 impl Checker<'_> {
     fn records(&self, file: &Path, byte: Option<u64>, what: String, from: Offset) -> Finding {
-        Finding::new(Level::Damage, file, byte, what)
-            .means(format!(
-                "acknowledged records from offset {from} on may be lost"
-            ))
+        records_at_risk(file, byte, what, self.expected.partition, from)
             .advice("restore the file from a backup")
-            .about(Subject::Records {
-                partition: self.expected.partition,
-                from,
-            })
     }
 
     async fn sums(&mut self, findings: &mut Vec<Finding>) -> io::Result<Vec<u32>> {

@@ -249,7 +249,7 @@ impl Verifier<'_> {
         let mut sound = true;
         let swaps = self.interrupted_swaps().await?;
         for (number, journal) in manifest.journals.iter().enumerate() {
-            let path = self.checkpoint_path(manifest.generation, number);
+            let path = Checkpoint::path(&self.dirs.data, manifest.generation, number);
             let read = Checkpoint::of(&self.dirs.data, manifest, number).await;
             let checkpoint = match read {
                 Ok(c) if Some(c.journal) == journal.journal_id() => c,
@@ -421,13 +421,6 @@ impl Verifier<'_> {
         Ok(())
     }
 
-    fn checkpoint_path(&self, generation: u64, number: usize) -> PathBuf {
-        self.dirs
-            .data
-            .join("checkpoints")
-            .join(format!("g{generation}-s{number}"))
-    }
-
     fn bad_checkpoint(&mut self, path: PathBuf, number: usize, what: String) {
         self.findings.push(
             Finding::new(Level::Damage, &path, None, what)
@@ -461,7 +454,7 @@ impl Verifier<'_> {
             let known = self.known.entry(id).or_default();
             known.name = name_of(image, id);
             let number = known.number;
-            let checkpoint = self.checkpoint_path(self.generation, number);
+            let checkpoint = Checkpoint::path(&self.dirs.data, self.generation, number);
             let known = self.known.get_mut(&id).expect("just entered");
             let mut check = PartitionCheck {
                 id,
@@ -520,7 +513,7 @@ impl Verifier<'_> {
                     "{} is offline from offset {from} on: an earlier startup found corruption",
                     known.name
                 );
-                let checkpoint = self.checkpoint_path(self.generation, known.number);
+                let checkpoint = Checkpoint::path(&self.dirs.data, self.generation, known.number);
                 self.findings
                     .push(records_at_risk(&checkpoint, None, what, id, from));
             }
@@ -535,18 +528,9 @@ impl Verifier<'_> {
                 continue;
             }
             let dir = self.dirs.data.join("topics").join(name_of(image, *id));
-            let from = state.log_start;
-            self.findings.push(
-                Finding::new(Level::Damage, &dir, None, "is missing")
-                    .means(format!(
-                        "acknowledged records from offset {from} on may be lost"
-                    ))
-                    .advice("restore the directory from a backup")
-                    .about(Subject::Records {
-                        partition: *id,
-                        from,
-                    }),
-            );
+            let finding = records_at_risk(&dir, None, "is missing".into(), *id, state.log_start);
+            self.findings
+                .push(finding.advice("restore the directory from a backup"));
         }
     }
 }

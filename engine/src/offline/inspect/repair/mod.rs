@@ -10,7 +10,6 @@ mod node_files;
 mod salvage;
 
 use super::layout::{Layout, is_damaged_journal};
-use super::partition::SEGMENT_FILES;
 use super::verify::{has_other_replicas, is_only_isr_member, name_of};
 use super::{Directories, Finding, Level, Subject, Summary, verify};
 use crate::api::{Broker, EngineConfig, Mailboxes};
@@ -31,7 +30,7 @@ use millrace_storage::log::index::{base_of_log, segment_path};
 use millrace_storage::log::moves::resolve_interrupted_moves;
 use millrace_storage::log::references::commit_rebuilder;
 use millrace_storage::log::repair_markers;
-use millrace_storage::log::segment::{SegmentFiles, UnsavedChecksums};
+use millrace_storage::log::segment::{SEGMENT_EXTENSIONS, SegmentFiles, UnsavedChecksums};
 use millrace_storage::log::truncate::{ChecksumSource, truncate_offline};
 use millrace_storage::manifest::Manifest;
 use millrace_types::owner::shard_of;
@@ -510,7 +509,7 @@ impl<'a> Repair<'a> {
                 self.note_lost_markers(state.id, unknown);
                 let before = state.clone();
                 let keep = async |base: Offset| {
-                    for extension in SEGMENT_FILES {
+                    for extension in SEGMENT_EXTENSIONS {
                         let file = segment_path(&dir, base, extension);
                         self.evidence.copy(&file).await?;
                     }
