@@ -112,11 +112,6 @@ impl Authorizer {
         self.allows(Operation::Describe, (Resource::Topic, name))
     }
 
-    /// Whether the client may describe the cluster, which makes all groups visible in listings.
-    pub(crate) fn can_describe_cluster(&self) -> bool {
-        self.allows_cluster(Operation::Describe)
-    }
-
     /// Whether the operation may be allowed on at least one topic.
     pub(crate) fn any_topic(&self, operation: Operation) -> bool {
         self.context.as_ref().is_none_or(|context| {

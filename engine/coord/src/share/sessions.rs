@@ -81,11 +81,8 @@ impl ShareSessions {
                 Ok(session.partitions.clone())
             }
             ShareStep::Last => {
-                if self.sessions.contains_key(who) {
-                    Ok(Vec::new())
-                } else {
-                    Err(ShareError::SessionNotFound)
-                }
+                self.sessions.get(who).ok_or(ShareError::SessionNotFound)?;
+                Ok(Vec::new())
             }
         }
     }

@@ -18,12 +18,11 @@ pub(crate) async fn handle(
 ) -> ListGroupsResponse {
     let mut groups = service.engine.groups.list().await;
     let authorizer = client.authorizer(service);
-    if let Some(groups) = groups
-        .as_mut()
-        .ok()
-        .filter(|_| !authorizer.can_describe_cluster())
+    // A client that may describe the cluster sees all groups.
+    let describe = Operation::Describe;
+    if let Ok(groups) = &mut groups
+        && !authorizer.allows_cluster(describe)
     {
-        let describe = Operation::Describe;
         groups.retain(|group| authorizer.allows(describe, (Resource::Group, &group.group)));
     }
     respond(&request, groups)

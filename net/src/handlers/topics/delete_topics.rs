@@ -156,14 +156,10 @@ async fn delete(
 ) -> DeletableTopicResult {
     let topic = found.as_ref().ok().cloned();
     let result = match found {
-        Ok(topic) => change_metadata_as(
-            service,
-            Some(client),
-            Command::DeleteTopic { id: topic.id },
-            false,
-        )
-        .await
-        .map(|_| ()),
+        Ok(topic) => {
+            let command = Command::DeleteTopic { id: topic.id };
+            change_metadata_as(service, Some(client), command, false).await
+        }
         Err(rejection) => Err(rejection),
     };
     let name = requested
