@@ -46,7 +46,7 @@ impl JournalRef {
     }
 }
 
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct Manifest {
     pub format: u32,
     pub generation: u64,
@@ -81,12 +81,7 @@ impl Manifest {
             generation,
             clean,
             journals,
-            metadata: 0,
-            written_by: None,
-            directories: Vec::new(),
-            first_path: None,
-            lost_directories: Vec::new(),
-            vacant_paths: Vec::new(),
+            ..Manifest::default()
         }
     }
 

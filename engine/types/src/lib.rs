@@ -60,7 +60,7 @@ impl fmt::Display for ProducerEpoch {
 }
 
 /// Number of a commit in a shard's journal, counted from 1.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
 pub struct JournalSequence(pub u64);
 
 impl JournalSequence {

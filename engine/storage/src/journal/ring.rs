@@ -36,6 +36,7 @@ pub struct RingConfig {
     pub files_max: usize,
 }
 
+#[derive(Default)]
 struct State {
     current: Option<Rc<JournalFile>>,
     position: u64,
@@ -151,17 +152,10 @@ impl Ring {
             config,
             flush_policy,
             state: RefCell::new(State {
-                current: None,
-                position: 0,
-                current_end: 0,
                 free: VecDeque::from([first]),
-                used: VecDeque::new(),
-                retained: Vec::new(),
-                erasing: VecDeque::new(),
                 next_number: 1,
-                is_starved: false,
                 current_since: rt::now(),
-                fill_time: Duration::ZERO,
+                ..State::default()
             }),
             space_available: Notify::new(),
             file_needed: Notify::new(),

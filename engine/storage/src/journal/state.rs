@@ -39,6 +39,7 @@ pub(super) struct CachedCommit {
     pub capacity: usize,
 }
 
+#[derive(Default)]
 pub(super) struct State {
     pub open: Option<OpenCommit>,
     /// Sequence of the open commit, or of the next one if none is open. Sequences start at 1.
@@ -78,26 +79,10 @@ pub(super) struct State {
 impl State {
     pub fn new() -> State {
         State {
-            open: None,
             next: JournalSequence::FIRST,
-            sealed: VecDeque::new(),
-            started: VecDeque::new(),
-            referenced: VecDeque::new(),
-            cache: VecDeque::new(),
             first_cached: JournalSequence::FIRST,
-            cached_bytes: 0,
-            pinned: BTreeMap::new(),
-            pinned_bytes: 0,
-            written_back: JournalSequence::NONE,
-            durable: JournalSequence::NONE,
-            in_flight_bytes: 0,
-            previous_crc: 0,
-            previous_header: None,
-            waiters: Vec::new(),
-            failure: None,
-            spare: None,
             buffer_bytes: COMMIT_BYTES_MIN,
-            needs_idle_marker: false,
+            ..State::default()
         }
     }
 

@@ -125,6 +125,7 @@ struct UnflushedAppends {
 }
 
 /// The offsets, segments and producers of a log. Private to this module tree, and borrowed only between awaits.
+#[derive(Default)]
 struct LogState {
     /// The first offset that may be read from this log: see [`tier`]. Retention and DeleteRecords raise it once the change is durable.
     log_start: Offset,
@@ -294,18 +295,7 @@ impl LogState {
             next_offset: offset,
             durable_end: offset,
             high_watermark: offset,
-            unflushed: VecDeque::new(),
-            epochs: EpochHistory::default(),
-            producers: ProducerStates::default(),
-            transactions: Transactions::default(),
-            segments: Segments::default(),
-            tail: VecDeque::new(),
-            tail_written_back: 0,
-            truncation_generation: 0,
-            pending_truncation: None,
-            compaction: CompactionProgress::default(),
-            purged_below: Offset::ZERO,
-            offline_from: None,
+            ..LogState::default()
         }
     }
 

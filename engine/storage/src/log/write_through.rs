@@ -92,7 +92,7 @@ pub(super) struct WrittenBlocks {
 }
 
 /// The write-through state of a segment.
-#[derive(Debug)]
+#[derive(Default, Debug)]
 pub struct SegmentWriteThrough {
     /// The log file has a durable name and may hold referenced bytes, even if nothing is written back yet.
     pub(super) has_file: bool,
@@ -107,16 +107,6 @@ pub struct SegmentWriteThrough {
 }
 
 impl SegmentWriteThrough {
-    fn new() -> SegmentWriteThrough {
-        SegmentWriteThrough {
-            has_file: false,
-            has_failed: false,
-            written: VecDeque::new(),
-            writeback_end: 0,
-            last_reference: JournalSequence::NONE,
-        }
-    }
-
     pub(super) fn memory_bytes(&self) -> usize {
         let checksums = self.written.iter().map(|w| size_of_val(&w.checksums[..]));
         size_of::<Self>()
@@ -132,8 +122,7 @@ impl Segment {
     }
 
     fn write_through_mut(&mut self) -> &mut SegmentWriteThrough {
-        self.write_through
-            .get_or_insert_with(|| Box::new(SegmentWriteThrough::new()))
+        self.write_through.get_or_insert_default()
     }
 }
 

@@ -17,6 +17,7 @@ pub(in crate::log) struct CarriedBlock {
 }
 
 /// The in-memory state of a segment. Sizes are in bytes.
+#[derive(Default)]
 pub(in crate::log) struct Segment {
     pub base: Offset,
     /// The size of the segment, including journal-only bytes: those that are not written back yet.
@@ -79,27 +80,12 @@ impl Segment {
     pub fn new(base: Offset, opened: Mono) -> Segment {
         Segment {
             base,
-            bytes: 0,
-            disk_bytes: 0,
             next_offset: base,
             max_timestamp_ms: -1,
             max_timestamp_offset: base,
             disk_max_timestamp: (-1, base),
             opened_at: opened,
-            first_timestamp_ms: None,
-            jitter_ms: 0,
-            last_modified_ms: None,
-            closed: false,
-            finalized: false,
-            index: SegmentIndex::default(),
-            index_from: 0,
-            index_saved_at: 0,
-            is_index_loaded: false,
-            checksums: UnsavedChecksums::default(),
-            carry_over: None,
-            write_through: None,
-            pooled_at: None,
-            files: None,
+            ..Segment::default()
         }
     }
 
