@@ -13,7 +13,7 @@ use millrace_types::{LeaderEpoch, Offset, ProducerEpoch};
 impl LogReader<'_> {
     /// The offsets for a fetch response, and the offset up to which the consumer may read.
     pub fn bounds(self, read_committed: bool) -> (Fetched, Offset) {
-        let state = self.state.borrow();
+        let state = self.log.state.borrow();
         let beyond = InjectedBug::ServeBeyondHighWatermark.is_active();
         let fetched = Fetched {
             high_watermark: if beyond {
@@ -22,7 +22,7 @@ impl LogReader<'_> {
                 state.high_watermark()
             },
             last_stable: state.last_stable(),
-            log_start: self.tier.client_start(state.log_start),
+            log_start: self.log.tier.client_start(state.log_start),
             // Filled in with the records.
             aborted: read_committed.then(Vec::new),
             ..Fetched::default()
@@ -45,10 +45,10 @@ impl LogReader<'_> {
         if item.last_fetched_epoch < LeaderEpoch::FIRST || item.last_fetched_epoch <= leader_epoch {
             return Ok(());
         }
-        let state = self.state.borrow();
+        let state = self.log.state.borrow();
         Err(PartitionError::OffsetOutOfRange {
             wanted: item.offset,
-            log_start: self.tier.client_start(state.log_start),
+            log_start: self.log.tier.client_start(state.log_start),
             end: state.next_offset,
         })
     }
@@ -62,7 +62,7 @@ impl LogReader<'_> {
         if last_fetched_epoch < LeaderEpoch::FIRST {
             return None;
         }
-        let state = self.state.borrow();
+        let state = self.log.state.borrow();
         let (epoch, end_offset) = state
             .epochs
             .end_of(last_fetched_epoch, state.next_offset)

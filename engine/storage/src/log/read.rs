@@ -6,17 +6,13 @@ use super::cached_reads::CachedReader;
 use super::corruption::invalid_data;
 use super::index::OffsetEntry;
 use super::read_cursors::Cursor;
-use super::segments::LocalSegments;
-use super::tier::TierLink;
-use super::{LogState, PartitionLog, TailEntry, tail_chunk};
-use crate::journal::Journal;
+use super::{PartitionLog, TailEntry, tail_chunk};
 use crate::requests::RecordChunk;
 use millrace_base::error::PartitionError;
 use millrace_records::BatchHeader;
 use millrace_rt as rt;
 use millrace_types::Offset;
 use millrace_types::limits::{BATCH_HEADER_BYTES, IO_BYTES_MAX};
-use std::cell::RefCell;
 use std::io;
 
 /// A read from one partition.
@@ -57,13 +53,10 @@ enum ReadPlan {
     Cold { base: Offset, end_position: u64 },
 }
 
-/// Reads the batches of a log: recent ones from the journal's memory, and the others from `source`.
+/// Reads the batches of a log: recent ones from the journal's memory, and the others from the segments.
 #[derive(Clone, Copy)]
 pub struct LogReader<'a> {
-    pub(super) state: &'a RefCell<LogState>,
-    pub(super) journal: &'a Journal,
-    pub(super) tier: &'a TierLink,
-    pub(super) source: LocalSegments<'a>,
+    pub(super) log: &'a PartitionLog,
     is_throttled: bool,
 }
 
@@ -71,10 +64,7 @@ impl PartitionLog {
     #[inline]
     pub fn reader(&self) -> LogReader<'_> {
         LogReader {
-            state: &self.state,
-            journal: &self.journal,
-            tier: &self.tier,
-            source: self.segments(),
+            log: self,
             is_throttled: false,
         }
     }
@@ -101,7 +91,7 @@ impl LogReader<'_> {
 
     /// Checks that `offset` is in the log, which ends at `end` for this fetch.
     pub fn check_offset(self, offset: Offset, end: Offset) -> Result<(), PartitionError> {
-        let state = self.state.borrow();
+        let state = self.log.state.borrow();
         if let Some(hole) = state.offline_from.filter(|hole| offset >= *hole) {
             let reason = format!("acknowledged records from offset {hole} on are corrupt");
             return Err(PartitionError::Storage(reason));
@@ -109,7 +99,7 @@ impl LogReader<'_> {
         if offset < state.log_start || offset > end {
             return Err(PartitionError::OffsetOutOfRange {
                 wanted: offset,
-                log_start: self.tier.client_start(state.log_start),
+                log_start: self.log.tier.client_start(state.log_start),
                 end,
             });
         }
@@ -121,7 +111,7 @@ impl LogReader<'_> {
         if offset >= end {
             return ReadEstimate::default();
         }
-        let state = self.state.borrow();
+        let state = self.log.state.borrow();
         let offset = offset.max(state.local_log_start());
         let at = state.tail_partition_point(|e| e.next_offset() <= offset);
         let Some(first) = state
@@ -160,7 +150,7 @@ impl LogReader<'_> {
             }
         }
         let bytes = through.saturating_sub(skipped).max(first.bytes.into()) as usize;
-        let is_in_memory = self.journal.has_buffer(first.sequence);
+        let is_in_memory = self.log.journal.has_buffer(first.sequence);
         ReadEstimate {
             bytes,
             read_bytes: if is_in_memory {
@@ -184,7 +174,7 @@ impl LogReader<'_> {
     /// Copies the batches from `request.offset` on, which is at least [`PartitionLog::started_end`]. Returns none while the journal has
     /// no room for them.
     pub fn read_queued(self, request: ReadRequest) -> ReadBatches {
-        let state = self.state.borrow();
+        let state = self.log.state.borrow();
         let at = state.tail_partition_point(|e| e.next_offset() <= request.offset);
         let mut copy = Vec::new();
         for entry in state.tail.range(at..) {
@@ -192,7 +182,8 @@ impl LogReader<'_> {
             let fits =
                 copy.len() + bytes <= request.max_bytes || copy.is_empty() && request.at_least_one;
             let append = |buf: &[u8]| copy.extend_from_slice(&buf[from..from + bytes]);
-            if !fits || self.journal.read_queued(entry.sequence, append).is_none() {
+            let journal = &self.log.journal;
+            if !fits || journal.read_queued(entry.sequence, append).is_none() {
                 break;
             }
         }
@@ -211,17 +202,17 @@ impl LogReader<'_> {
     ) -> Result<ReadBatches, PartitionError> {
         let mut request = self.skip_to_first_segment(request);
         loop {
-            let swap_version = self.source.version();
+            let swap_version = self.log.swaps.version();
             let (base, end_position) = match self.plan_read(request, end) {
                 ReadPlan::Done(batches) => return Ok(batches),
                 ReadPlan::Cold { base, end_position } => (base, end_position),
             };
             let read = self.read_cold(request, end, base, end_position).await;
-            if swap_version != self.source.version() {
+            if swap_version != self.log.swaps.version() {
                 continue; // the files were replaced after the read was planned
             }
             let read = read.map_err(|error| {
-                self.source.log.corruption().on_read_error(base, &error);
+                self.log.corruption().on_read_error(base, &error);
                 PartitionError::Storage(error.to_string())
             })?;
             if let Some(batches) = read {
@@ -238,15 +229,16 @@ impl LogReader<'_> {
 
     /// A follower's log begins at the first batch that compaction left, which may be far beyond the log start offset.
     fn skip_to_first_segment(self, request: ReadRequest) -> ReadRequest {
+        let start = self.log.state.borrow().local_log_start();
         ReadRequest {
-            offset: request.offset.max(self.source.start()),
+            offset: request.offset.max(start),
             ..request
         }
     }
 
     /// The base offset of the next batch in memory, if a gap separates it from the end of the segments on disk.
     fn next_in_memory(self, offset: Offset, end: Offset) -> Option<Offset> {
-        let state = self.state.borrow();
+        let state = self.log.state.borrow();
         let at = state.tail_partition_point(|e| e.next_offset() <= offset);
         let next = state.tail.get(at)?.base_offset;
         (offset < next && next < end).then_some(next)
@@ -254,14 +246,14 @@ impl LogReader<'_> {
 
     /// Start of the segment after the one at `base`, if it lies between `offset` and `end` and the one at `base` is entirely written back.
     fn next_segment_after(self, base: Offset, offset: Offset, end: Offset) -> Option<Offset> {
-        let (segment, next) = self.source.get_with_limit(base)?;
+        let (segment, next) = self.log.segments().get_with_limit(base)?;
         let is_written_back = segment.disk_bytes == segment.bytes;
         (is_written_back && offset < next && next < end).then_some(next)
     }
 
     fn plan_read(self, request: ReadRequest, end: Offset) -> ReadPlan {
         let mut out = ReadBatches::default();
-        let state = self.state.borrow();
+        let state = self.log.state.borrow();
         if request.offset >= end {
             return ReadPlan::Done(out);
         }
@@ -269,9 +261,9 @@ impl LogReader<'_> {
         // Between two batches in memory there is nothing on disk, even where compaction left a gap.
         let follows = |e: &TailEntry| first > 0 || e.base_offset <= request.offset;
         let next = state.tail.get(first);
-        let hot = next.is_some_and(|e| follows(e) && self.journal.has_buffer(e.sequence));
+        let hot = next.is_some_and(|e| follows(e) && self.log.journal.has_buffer(e.sequence));
         if !hot {
-            let Some(segment) = self.source.containing(request.offset) else {
+            let Some(segment) = self.log.segments().containing(request.offset) else {
                 return ReadPlan::Done(out);
             };
             return ReadPlan::Cold {
@@ -290,7 +282,7 @@ impl LogReader<'_> {
                 break;
             }
             // The buffer of an earlier batch may be pinned for another log.
-            let Some(chunk) = tail_chunk(self.journal, entry) else {
+            let Some(chunk) = tail_chunk(&self.log.journal, entry) else {
                 break;
             };
             out.bytes += size;
@@ -307,13 +299,13 @@ impl LogReader<'_> {
         base: Offset,
         end_position: u64,
     ) -> io::Result<Option<ReadBatches>> {
-        let generation = self.state.borrow().truncation_generation;
+        let generation = self.log.state.borrow().truncation_generation;
         let relative = |offset: Offset| u32::try_from(offset - base).unwrap_or(u32::MAX);
         // A caller may read gigabytes in a loop, all from the read cache.
         rt::yield_if_needed().await;
-        let files = self.source.open(base).await?;
-        let entry = self.source.entry_before(&files, base, request.offset);
-        let entry = entry.await?;
+        let segments = self.log.segments();
+        let files = segments.open(base).await?;
+        let entry = segments.entry_before(&files, base, request.offset).await?;
         let cursors = &files.read_cursors;
         let cursor = cursors.before(relative(request.offset), generation);
         let cursor = cursor.map(|cursor| u64::from(cursor.end));

@@ -29,10 +29,10 @@ impl<'a> TimeSearch<'a> {
         timestamp_ms: i64,
     ) -> Result<Option<RecordTime>, PartitionError> {
         loop {
-            let swap_version = self.reader.source.version();
+            let swap_version = self.reader.log.swaps.version();
             let found = self.try_find_at_or_after(timestamp_ms).await;
             // Compaction swapped segments during the search, so positions may be wrong: start over.
-            if swap_version == self.reader.source.version() {
+            if swap_version == self.reader.log.swaps.version() {
                 return found.map_err(|e| PartitionError::Storage(e.to_string()));
             }
         }
@@ -41,16 +41,17 @@ impl<'a> TimeSearch<'a> {
     /// Finds the record with the largest timestamp below `end`.
     pub async fn find_newest(self) -> Result<Option<RecordTime>, PartitionError> {
         loop {
-            let swap_version = self.reader.source.version();
+            let swap_version = self.reader.log.swaps.version();
             let found = self.try_find_newest().await;
-            if swap_version == self.reader.source.version() {
+            if swap_version == self.reader.log.swaps.version() {
                 return found.map_err(|e| PartitionError::Storage(e.to_string()));
             }
         }
     }
 
     async fn try_find_newest(self) -> io::Result<Option<RecordTime>> {
-        let (start, mut candidates) = (self.reader.state.borrow().log_start, self.newest_batches());
+        let start = self.reader.log.log_start();
+        let mut candidates = self.newest_batches();
         candidates.sort_by_key(|c| (std::cmp::Reverse(c.timestamp_ms), c.batch));
         let mut best: Option<RecordTime> = None;
         for candidate in candidates {
@@ -77,14 +78,14 @@ impl<'a> TimeSearch<'a> {
     /// Finds the newest record of a log whose batch headers omit the largest timestamp: that of the batch with the
     /// largest base timestamp in the last segment on disk.
     async fn newest_by_base_timestamp(self, start: Offset) -> io::Result<Option<RecordTime>> {
-        let mut segments = self.reader.source.list().into_iter();
+        let mut segments = self.reader.log.segments().list().into_iter();
         let last = segments
             .rfind(|s| s.disk_bytes > 0)
             .map(|s| (s.base, s.disk_bytes));
         let Some((base, disk_bytes)) = last else {
             return Ok(None);
         };
-        let files = self.reader.source.open(base).await?;
+        let files = self.reader.log.segments().open(base).await?;
         let mut scan = HeaderScan::new(&files, 0, disk_bytes);
         let mut newest = (i64::MIN, base);
         while let Some((_, header)) = scan.next().await? {
@@ -119,7 +120,7 @@ impl<'a> TimeSearch<'a> {
         disk_bytes: u64,
         start: Offset,
     ) -> io::Result<Option<RecordTime>> {
-        let files = self.reader.source.open(base).await?;
+        let files = self.reader.log.segments().open(base).await?;
         let mut scan = HeaderScan::new(&files, 0, disk_bytes);
         let mut best: Option<RecordTime> = None;
         while let Some((_, header)) = scan.next().await? {
@@ -135,8 +136,8 @@ impl<'a> TimeSearch<'a> {
 
     async fn try_find_at_or_after(self, timestamp_ms: i64) -> io::Result<Option<RecordTime>> {
         let candidates: Vec<(Offset, bool)> = {
-            let log_start = self.reader.state.borrow().log_start;
-            let segments = self.reader.source.list().into_iter();
+            let log_start = self.reader.log.log_start();
+            let segments = self.reader.log.segments().list().into_iter();
             let segments = segments.filter(|s| s.bytes > 0 && s.next_offset > log_start);
             let max_timestamps =
                 segments.map(|s| (s.base, s.max_timestamp_ms > 0, s.max_timestamp_ms));
@@ -144,8 +145,9 @@ impl<'a> TimeSearch<'a> {
                 max_timestamps.filter(|(_, has_max, newest)| !has_max || *newest >= timestamp_ms);
             may_hold.map(|(base, has_max, _)| (base, has_max)).collect()
         };
+        let segments = self.reader.log.segments();
         for (base, has_max) in candidates {
-            if !has_max && self.reader.source.load_first_timestamp(base).await? <= 0 {
+            if !has_max && segments.load_first_timestamp(base).await? <= 0 {
                 continue; // there are no timestamps
             }
             let mut searched_bytes = None;
@@ -177,7 +179,7 @@ impl<'a> TimeSearch<'a> {
 
     /// The segment's bytes on disk; `None` once it was deleted.
     fn disk_bytes(self, base: Offset) -> Option<u64> {
-        self.reader.source.get(base).map(|s| s.disk_bytes)
+        self.reader.log.segments().get(base).map(|s| s.disk_bytes)
     }
 
     /// Searches a segment's file from the batch at `begin` on; everything before it was searched already. Also returns
@@ -189,11 +191,11 @@ impl<'a> TimeSearch<'a> {
         disk_bytes: u64,
         timestamp_ms: i64,
     ) -> io::Result<(Option<RecordTime>, u64)> {
-        let source = self.reader.source;
-        let files = source.open(base).await?;
+        let segments = self.reader.log.segments();
+        let files = segments.open(base).await?;
         let time_hint = match begin {
             0 => {
-                source
+                segments
                     .time_hint(&files, base, disk_bytes, timestamp_ms)
                     .await?
             }
@@ -202,7 +204,7 @@ impl<'a> TimeSearch<'a> {
         let hinted = |hint: TimeEntry| base + i64::from(hint.relative);
         let position = match time_hint {
             Some(hint) => {
-                let entry = source
+                let entry = segments
                     .entry_before(&files, base, hinted(hint.entry))
                     .await?;
                 entry.map_or(0, |e| u64::from(e.position))
@@ -213,7 +215,7 @@ impl<'a> TimeSearch<'a> {
         let mut hint = time_hint
             .filter(|hint| hint.is_unverified)
             .map(|hint| hint.entry);
-        let log_start = self.reader.state.borrow().log_start;
+        let log_start = self.reader.log.log_start();
         let mut scan = HeaderScan::new(&files, position, disk_bytes);
         let mut off_by_one = InjectedBug::TimeLookupOffByOne.is_active();
         let query = TimestampQuery::AtOrAfter(timestamp_ms);
@@ -290,9 +292,9 @@ impl<'a> TimeSearch<'a> {
         from: Offset,
         timestamp_ms: i64,
     ) -> Option<(Offset, Offset, RecordChunk)> {
-        let state = self.reader.state.borrow();
+        let state = self.reader.log.state.borrow();
         // If the segment was deleted meanwhile, the following entries belong to other segments.
-        let (_, limit) = self.reader.source.get_with_limit(base)?;
+        let (_, limit) = self.reader.log.segments().get_with_limit(base)?;
         let limit = limit.min(self.end);
         let first = state.tail.partition_point(|e| e.base_offset < from);
         state
@@ -302,7 +304,7 @@ impl<'a> TimeSearch<'a> {
             .take_while(|e| e.next_offset() <= limit)
             .filter(|e| e.max_timestamp_ms >= timestamp_ms && e.next_offset() > state.log_start)
             .find_map(|e| {
-                let chunk = super::tail_chunk(self.reader.journal, e)?;
+                let chunk = super::tail_chunk(&self.reader.log.journal, e)?;
                 Some((e.next_offset(), state.log_start, chunk))
             })
     }
@@ -321,8 +323,8 @@ impl<'a> TimeSearch<'a> {
 
     /// The newest written-back batch of each segment, and every journal-only batch below `end`.
     fn newest_batches(self) -> Vec<NewestCandidate> {
-        let segments = self.reader.source.list();
-        let state = self.reader.state.borrow();
+        let segments = self.reader.log.segments().list();
+        let state = self.reader.log.state.borrow();
         let mut found = Vec::new();
         for segment in segments.iter().filter(|s| s.next_offset > state.log_start) {
             let (timestamp_ms, batch) = segment.disk_max_timestamp;

@@ -23,7 +23,6 @@ pub(in crate::log) struct LocalSegmentsState {
 #[derive(Clone, Copy)]
 pub struct LocalSegments<'a> {
     pub(in crate::log) log: &'a PartitionLog,
-    state: &'a LocalSegmentsState,
 }
 
 /// An entry of a time index, after which a search may begin.
@@ -37,10 +36,7 @@ pub struct TimeHint {
 impl PartitionLog {
     #[inline]
     pub fn segments(&self) -> LocalSegments<'_> {
-        LocalSegments {
-            log: self,
-            state: &self.local_segments,
-        }
+        LocalSegments { log: self }
     }
 
     /// Whether segment `base` still has the files that it had at `swap_version`, and a holder of `files_lock` may write them.
@@ -93,7 +89,7 @@ impl LocalSegments<'_> {
 
     /// Takes the list of segments that were opened since the last call. Also returns the memory of their open files, in bytes.
     pub fn take_newly_opened(self) -> (Vec<Offset>, usize) {
-        let opened = self.state.newly_opened.take();
+        let opened = self.log.local_segments.newly_opened.take();
         let memory_bytes = |base: &Offset| {
             let state = self.log.state.borrow();
             Some(state.segments.get(*base)?.files.as_ref()?.memory_bytes())
@@ -120,18 +116,18 @@ impl LocalSegments<'_> {
     /// Makes every later attempt to open a file of this deleted partition fail. The caller holds `files_lock`.
     pub fn release_directory(self) {
         assert!(self.log.status.is_deleted());
-        self.state.is_directory_released.set(true);
+        self.log.local_segments.is_directory_released.set(true);
     }
 
     /// Closes the files of a deleted partition. A read in flight keeps its own handle until it ends.
     pub fn close_files(self) {
-        assert!(self.state.is_directory_released.get());
+        assert!(self.log.local_segments.is_directory_released.get());
         self.log.state.borrow_mut().segments.close_files();
         self.log.swaps.close_retained_files();
     }
 
     fn check_directory(self) -> io::Result<()> {
-        if self.state.is_directory_released.get() {
+        if self.log.local_segments.is_directory_released.get() {
             Err(io::Error::new(
                 io::ErrorKind::NotFound,
                 "the partition was deleted",
@@ -235,21 +231,9 @@ impl LocalSegments<'_> {
         let files = opened?;
         if let Some(segment) = segment {
             segment.files = Some(files.clone());
-            self.state.newly_opened.borrow_mut().push(base);
+            self.log.local_segments.newly_opened.borrow_mut().push(base);
         }
         Ok(files)
-    }
-
-    /// Changes when segments are replaced. A read that spans a change has to start over.
-    #[inline]
-    pub fn version(self) -> u64 {
-        self.log.swaps.version()
-    }
-
-    /// The first offset that the segments hold, regardless of the log start offset.
-    #[inline]
-    pub fn start(self) -> Offset {
-        self.log.state.borrow().local_log_start()
     }
 
     /// All segments, in order.
