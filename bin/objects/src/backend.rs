@@ -55,7 +55,7 @@ pub(crate) trait Backend: Send + Sync {
     async fn put(
         &self,
         key: &str,
-        chunks: Vec<Bytes>,
+        body: Bytes,
         condition: Precondition,
         progress: Progress,
     ) -> Result<ETag>;

@@ -154,13 +154,8 @@ pub(crate) fn put_mode(condition: Precondition) -> PutMode {
     }
 }
 
-pub(crate) fn payload(chunks: &[Bytes]) -> PutPayload {
-    let pieces = chunks.iter().flat_map(|chunk| {
-        chunk
-            .chunks(CHUNK_BYTES)
-            .map(|piece| chunk.slice_ref(piece))
-    });
-    PutPayload::from_iter(pieces)
+pub(crate) fn payload(body: &Bytes) -> PutPayload {
+    PutPayload::from_iter(body.chunks(CHUNK_BYTES).map(|piece| body.slice_ref(piece)))
 }
 
 /// The engine retries.

@@ -117,7 +117,7 @@ impl Backend for Directory {
             unless_missing(File::open(parent(&path)))?
                 .ok_or(Error::NotFound)?
                 .sync_all()?;
-            Ok((content.clone(), etag(&[content])))
+            Ok((content.clone(), etag(&content)))
         })
         .await
     }
@@ -125,7 +125,7 @@ impl Backend for Directory {
     async fn put(
         &self,
         key: &str,
-        chunks: Vec<Bytes>,
+        body: Bytes,
         condition: Precondition,
         _: Progress,
     ) -> Result<ETag> {
@@ -135,7 +135,7 @@ impl Backend for Directory {
                 "{TEMPORARY_PREFIX}{}",
                 uuid::Uuid::new_v4().simple()
             ));
-            let stored = write(root, &temporary, &chunks)
+            let stored = write(root, &temporary, &body)
                 .and_then(|()| publish(&temporary, &path, &condition));
             if stored.is_err() {
                 unless_missing(fs::remove_file(&temporary))?;
@@ -145,7 +145,7 @@ impl Backend for Directory {
                 if condition == Precondition::None {
                     ETag::new()
                 } else {
-                    etag(&chunks)
+                    etag(&body)
                 }
             })
         })
@@ -188,15 +188,9 @@ fn parent(path: &Path) -> &Path {
     path.parent().expect("the path is below the root")
 }
 
-fn etag(chunks: &[Bytes]) -> ETag {
-    let mut hash = digest::Context::new(&digest::SHA256);
-    chunks.iter().for_each(|chunk| hash.update(chunk));
-    String::from_iter(
-        hash.finish()
-            .as_ref()
-            .iter()
-            .map(|byte| format!("{byte:02x}")),
-    )
+fn etag(body: &[u8]) -> ETag {
+    let hash = digest::digest(&digest::SHA256, body);
+    String::from_iter(hash.as_ref().iter().map(|byte| format!("{byte:02x}")))
 }
 
 /// As in S3, the range may extend beyond the object.
@@ -208,7 +202,7 @@ fn read(path: &Path, range: Range<u64>) -> Result<Bytes> {
     Ok(content.into())
 }
 
-fn write(root: &Path, path: &Path, chunks: &[Bytes]) -> Result<()> {
+fn write(root: &Path, path: &Path, body: &[u8]) -> Result<()> {
     let directories = Vec::from_iter(
         parent(path)
             .ancestors()
@@ -229,7 +223,7 @@ fn write(root: &Path, path: &Path, chunks: &[Bytes]) -> Result<()> {
         .mode(0o600)
         .open(path)?;
     drop(tree);
-    chunks.iter().try_for_each(|chunk| file.write_all(chunk))?;
+    file.write_all(body)?;
     file.sync_all()?;
     // Also the existing ones: a concurrent write may not have flushed them yet.
     for directory in directories {
@@ -246,7 +240,7 @@ fn publish(temporary: &Path, path: &Path, condition: &Precondition) -> Result<()
         Precondition::Absent => !path.try_exists()?,
         Precondition::Matches(expected) => match read(path, 0..u64::MAX) {
             Err(Error::NotFound) => false,
-            content => etag(&[content?]) == *expected,
+            content => etag(&content?) == *expected,
         },
     };
     if !holds {

@@ -7,7 +7,7 @@ use crate::{gcs_credentials, gcs_error, http_error};
 use async_trait::async_trait;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
-use crc_fast::{CrcAlgorithm, Digest};
+use crc_fast::CrcAlgorithm;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use http::header::{CACHE_CONTROL, HeaderMap, HeaderValue};
 use millrace_common::config::TierConfig;
@@ -90,12 +90,9 @@ impl Gcs {
 }
 
 /// The store rejects a body that differs from this checksum.
-fn hash_header(chunks: &[Bytes]) -> HeaderValue {
-    let mut digest = Digest::new(CrcAlgorithm::Crc32Iscsi);
-    for chunk in chunks {
-        digest.update(chunk);
-    }
-    let encoded = BASE64_STANDARD.encode((digest.finalize() as u32).to_be_bytes());
+fn hash_header(body: &[u8]) -> HeaderValue {
+    let crc = crc_fast::checksum(CrcAlgorithm::Crc32Iscsi, body) as u32;
+    let encoded = BASE64_STANDARD.encode(crc.to_be_bytes());
     HeaderValue::try_from(format!("crc32c={encoded}")).expect("Base64 is valid in a header")
 }
 
@@ -113,16 +110,16 @@ impl Backend for Gcs {
     async fn put(
         &self,
         key: &str,
-        chunks: Vec<Bytes>,
+        body: Bytes,
         condition: Precondition,
         progress: Progress,
     ) -> Result<ETag> {
         let mut headers = self.write_headers.clone();
-        headers.insert("x-goog-hash", hash_header(&chunks));
+        headers.insert("x-goog-hash", hash_header(&body));
         let mut options = PutOptions::from(bucket::put_mode(condition));
         options.extensions.insert(ExtraHeaders(headers));
         options.extensions.insert(progress);
-        let (path, payload) = (self.bucket.path(key)?, bucket::payload(&chunks));
+        let (path, payload) = (self.bucket.path(key)?, bucket::payload(&body));
         let stored = self.bucket.client.put_opts(&path, payload, options).await;
         self.bucket.version_of(stored)
     }

@@ -82,7 +82,7 @@ async fn check(store: &dyn Backend, key: &str) -> Result<()> {
         paced(move || {
             store.put(
                 key,
-                vec![Bytes::from(text)],
+                Bytes::from(text),
                 condition.clone(),
                 Progress::default(),
             )

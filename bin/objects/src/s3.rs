@@ -144,11 +144,11 @@ impl Backend for S3 {
     async fn put(
         &self,
         key: &str,
-        chunks: Vec<Bytes>,
+        body: Bytes,
         condition: Precondition,
         progress: Progress,
     ) -> Result<ETag> {
-        let (path, payload) = (self.bucket.path(key)?, bucket::payload(&chunks));
+        let (path, payload) = (self.bucket.path(key)?, bucket::payload(&body));
         let mode = bucket::put_mode(condition);
         // The probe tests the put conditions only with a signed payload.
         let unsigned = self

@@ -195,7 +195,7 @@ impl ObjectStore for Store {
     fn put(
         &self,
         key: &str,
-        chunks: Vec<Bytes>,
+        body: Bytes,
         condition: Precondition,
         progress: Progress,
     ) -> StoreFuture<ETag> {
@@ -205,7 +205,7 @@ impl ObjectStore for Store {
             if condition != Precondition::None {
                 probed?;
             }
-            backend.put(&key, chunks, condition, progress).await
+            backend.put(&key, body, condition, progress).await
         })
     }
 

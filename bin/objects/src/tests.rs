@@ -36,7 +36,7 @@ fn on_shard(test: impl AsyncFnOnce(&Store, &Path)) {
 fn put(store: &Store, key: &str, text: &str, condition: Precondition) -> StoreFuture<ETag> {
     store.put(
         key,
-        vec![Bytes::from(text.to_owned())],
+        Bytes::from(text.to_owned()),
         condition,
         Progress::default(),
     )

@@ -354,11 +354,11 @@ impl ObjectStore for SimStore {
     fn put(
         &self,
         key: &str,
-        chunks: Vec<Bytes>,
+        body: Bytes,
         condition: Precondition,
         progress: Progress,
     ) -> StoreFuture<ETag> {
-        let content = Bytes::from(chunks.concat());
+        let content = Bytes::copy_from_slice(&body);
         assert!(content.len() <= OBJECT_BYTES_MAX, "{key} is too large");
         self.send(
             Method::Put,

@@ -354,7 +354,7 @@ impl Bucket {
             )));
         }
         let store = self.writable_store()?;
-        let request = store.put(key, vec![body], condition, progress.clone());
+        let request = store.put(key, body, condition, progress.clone());
         self.counters.borrow_mut().puts += 1;
         let written = self.finish(request, &progress, write_timeout(bytes)).await;
         match written {

@@ -73,11 +73,11 @@ pub trait ObjectStore: Send + Sync {
         progress: Progress,
     ) -> StoreFuture<(Bytes, ETag)>;
 
-    /// Stores the concatenation of `chunks` atomically and durably.
+    /// Stores `body` atomically and durably.
     fn put(
         &self,
         key: &str,
-        chunks: Vec<Bytes>,
+        body: Bytes,
         condition: Precondition,
         progress: Progress,
     ) -> StoreFuture<ETag>;

@@ -50,7 +50,7 @@ pub struct PausedUpload {
     unwritten: Option<Vec<(&'static str, Bytes)>>,
 }
 
-/// Call [`Upload::reserve`] and [`Upload::append`] in turns, and then [`Upload::commit`], [`Upload::pause`] or [`Upload::abandon`].
+/// Call [`Upload::reserve`] and [`Upload::append`] in turns, and then [`Upload::commit`] or [`Upload::pause`].
 pub struct Upload<'a> {
     log: &'a RemoteLog,
     /// Its blocks include those of the parts that are not stored yet.
@@ -273,11 +273,6 @@ impl<'a> Upload<'a> {
             .blocks
             .retain(|block| block.part < paused.draft.parts);
         (paused.draft.parts > 0).then_some(paused)
-    }
-
-    /// Waits for the parts in flight, so that the next sweep finds them.
-    pub async fn abandon(self) {
-        self.pause().await;
     }
 
     /// Adds the extent to the manifest. `aborted` lists the aborted transactions that overlap the extent, whose end must be stable.

@@ -35,7 +35,7 @@ fn detects_a_manifest_that_is_rolled_back() {
         let stale = site.store.objects()[&key].clone();
         site.offload(1, 2).await;
         site.store
-            .put(&key, vec![stale], Precondition::None, Progress::default())
+            .put(&key, stale, Precondition::None, Progress::default())
             .await
             .unwrap();
     });
