@@ -50,7 +50,7 @@ pub struct PausedUpload {
     unwritten: Option<Vec<(&'static str, Bytes)>>,
 }
 
-/// Call [`Upload::reserve`] and [`Upload::append`] in turns, and then [`Upload::commit`] or [`Upload::pause`].
+/// Call [`Upload::reserve`] and [`Upload::append`] in turns, and then [`Upload::flush`] and [`Upload::pause`].
 pub struct Upload<'a> {
     log: &'a RemoteLog,
     /// Its blocks include those of the parts that are not stored yet.
@@ -273,17 +273,6 @@ impl<'a> Upload<'a> {
             .blocks
             .retain(|block| block.part < paused.draft.parts);
         (paused.draft.parts > 0).then_some(paused)
-    }
-
-    /// Adds the extent to the manifest. `aborted` lists the aborted transactions that overlap the extent, whose end must be stable.
-    pub async fn commit(
-        mut self,
-        writer: Writer,
-        aborted: Vec<AbortedTxn>,
-    ) -> Result<Confirmed, TierError> {
-        self.flush().await?;
-        self.stored.seal(self.log, aborted)?;
-        self.stored.commit(self.log, writer, Offset::ZERO).await
     }
 }
 
