@@ -17,7 +17,8 @@ import pytest
 from google.protobuf import any_pb2, descriptor_pb2, descriptor_pool, json_format, message_factory, struct_pb2, timestamp_pb2, wrappers_pb2
 from support import record
 
-pytestmark = [pytest.mark.slow, pytest.mark.parametrize("seed", range(int(os.environ.get("CODEC_SEEDS", "5"))))]
+SEEDS = [pytest.param(seed, marks=pytest.mark.slow if seed < 2 else pytest.mark.night) for seed in range(int(os.environ.get("CODEC_SEEDS", "5")))]
+pytestmark = pytest.mark.parametrize("seed", SEEDS)
 
 RECORDS = 20
 Field = descriptor_pb2.FieldDescriptorProto

@@ -21,7 +21,7 @@ from ports import free_port
 from support import Site
 from tiered_site import LATEST_TIERED, TieredSite
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(1200)]
+pytestmark = [pytest.mark.night, pytest.mark.timeout(1200)]
 
 PAGE = ROOT / "bin/docs/migrating.md"
 PASSWORD = "known-to-this-test"

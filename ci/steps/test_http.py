@@ -23,10 +23,10 @@ def test_console(program):
 
 @step(Gate.FULL, 1500, Build.DEV)
 def test_console_on_cluster(program):
-    """`console` on three nodes, also while nodes fail"""
+    """`console` on three nodes with 120 topics, also while nodes fail"""
     install.need("curl")
     install.browser_driver()
-    program(CLIENTS / "console" / "suite.py", "--nodes", NODES)
+    program(CLIENTS / "console" / "suite.py", "--nodes", NODES, "--topics", 120)
 
 
 @step(Gate.QUICK, 900, Build.DEV)

@@ -112,7 +112,7 @@ def test_ingest(program):
     program("ingest.py")
 
 
-@step(Gate.FULL, 900, Build.RELEASE)
+@step(Gate.NIGHT, 900, Build.RELEASE)
 def test_memory(program):
     """producers, groups, connections, partitions and segments stay within --memory, also together under a cgroup limit"""
     # An unoptimized broker is too slow to reach the limits.

@@ -93,12 +93,14 @@ def run_build(build: Build, report: Report) -> bool:
 def run_pytest(selected: list[Step], arguments: argparse.Namespace, report: Report) -> None:
     options = [f"--config-file={ROOT / 'ci' / 'pytest.ini'}", f"--rootdir={ROOT}", "-qq", "-rN", "--tb=short", "--max-worker-restart=0"]
     options += [f"--{name}={value}" for name in ("broker", "binary", "kills", "seed") if (value := vars(arguments)[name]) is not None]
-    options += ["--full"] if arguments.full else ["-m", "not slow"]
+    # Two steps share the files of ci/e2e.
+    markers = " or ".join(f"step(name='{step.name}')" for step in selected)
+    options += ["--full", "-m", markers] if arguments.full else ["-m", f"({markers}) and not slow"]
     if arguments.only and not arguments.parallel:
         options.append("--numprocesses=1")
     else:
         options += [f"--numprocesses={LANES_FULL if arguments.full else LANES}", "--dist=loadgroup", "--no-loadscope-reorder"]
-    code = pytest.main([*options, *(test for step in selected for test in step.tests)], [report])
+    code = pytest.main([*options, *dict.fromkeys(test for step in selected for test in step.tests)], [report])
     if code != pytest.ExitCode.OK and not (code == pytest.ExitCode.TESTS_FAILED and report.total.failures):
         report.fail("pytest", f"exit code {code}")
     if left_out := [step.name for step in selected if step.name not in report.times]:

@@ -13,7 +13,7 @@ import install
 import pytest
 import termination
 from report import cpu_seconds
-from steps import STEPS, Step
+from steps import NIGHTLY_END_TO_END, STEPS, Step
 from tally import Tally
 
 TALLY = pytest.StashKey[Tally]()
@@ -53,10 +53,10 @@ def _interrupt(_number: int, _frame: FrameType | None) -> None:
 
 @pytest.hookimpl(wrapper=True)
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> Generator[None]:
-    step_by_file = {test: step.name for step in STEPS.values() for test in step.tests}
+    step_by_file = {test: step.name for step in STEPS.values() if step.name != NIGHTLY_END_TO_END for test in step.tests}
     for item in items:
         if name := step_by_file.get(str(item.path)):
-            item.add_marker(pytest.mark.step(name=name))
+            item.add_marker(pytest.mark.step(name=NIGHTLY_END_TO_END if item.get_closest_marker("night") else name))
             # The tests of a file share its fixtures.
             item.add_marker(pytest.mark.xdist_group(item.path.stem))
     yield

@@ -49,6 +49,8 @@ def _test_files(directory: Path, pattern: str) -> tuple[str, ...]:
     return tuple(str(path) for path in sorted(directory.glob(pattern)))
 
 
+END_TO_END_TESTS = _test_files(ROOT / "ci" / "e2e", "test_*.py")
+NIGHTLY_END_TO_END = "e2e-slowest"
 STEPS = {
     step.name: step
     for step in (
@@ -66,8 +68,9 @@ STEPS = {
             Gate.QUICK,
             "the end-to-end tests in ci/e2e; the slow ones only with --full (those need java, mvn, micromamba)",
             (Build.DEV,),
-            _test_files(ROOT / "ci" / "e2e", "test_*.py"),
+            END_TO_END_TESTS,
         ),
+        Step(NIGHTLY_END_TO_END, Gate.NIGHT, "the end-to-end tests with the marker `night`", (Build.DEV,), END_TO_END_TESTS),
     )
 }
 
