@@ -4,7 +4,7 @@
 
 use super::seeds::Rng;
 use bytes::Bytes;
-use millrace_rt::sim::{NodeId, Sim};
+use millrace_rt::sim::{MachineId, Sim};
 use millrace_rt::{self as rt, Mono};
 use millrace_tier::ObjectStore;
 use millrace_tier::store::{
@@ -15,7 +15,7 @@ use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-const MACHINE: NodeId = NodeId(99);
+const MACHINE: MachineId = MachineId(99);
 /// The longest delay of a request, which spans a failover.
 pub const DELAY_MAX: Duration = Duration::from_secs(8);
 const HOLD_POLL_INTERVAL: Duration = Duration::from_millis(20);

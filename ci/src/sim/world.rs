@@ -14,7 +14,7 @@ use millrace_engine::api::{
 };
 use millrace_meta::FeatureLevel;
 use millrace_net::{Listeners, NetConfig, NetShared, serve};
-use millrace_rt::sim::{CrashPolicy, NodeId, Sim, SimDisk, Unsynced};
+use millrace_rt::sim::{CrashPolicy, MachineId, Sim, SimDisk, Unsynced};
 use millrace_rt::{self as rt, Class, Joined, Listener, Mono};
 use std::cell::RefCell;
 use std::io;
@@ -25,7 +25,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 /// The node that runs the broker and the driver.
-pub const NODE: NodeId = NodeId::FIRST;
+pub const NODE: MachineId = MachineId::FIRST;
 
 /// The broker's id in its cluster of one.
 const ID: i32 = 1;

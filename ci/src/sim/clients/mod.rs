@@ -13,7 +13,7 @@ use super::invariants::{self, Check, Violation};
 use super::model::{AckedBatch, FetchResult, Model};
 use super::security::SecurityContext;
 use millrace_rt::Mono;
-use millrace_rt::sim::{NodeId, Sim};
+use millrace_rt::sim::{MachineId, Sim};
 use std::cell::{Cell, RefCell};
 use std::future::Future;
 use std::rc::Rc;
@@ -22,7 +22,7 @@ use std::time::Duration;
 use millrace_rt as rt;
 
 /// Where the clients run: the broker's crashes do not touch them.
-pub const CLIENTS: NodeId = NodeId(1);
+pub const CLIENTS: MachineId = MachineId(1);
 
 /// Kafka's codes that clients meet here.
 pub mod code {

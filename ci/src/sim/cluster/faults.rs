@@ -7,13 +7,13 @@ use super::nodes::{Cluster, machine};
 use crate::sim::corruption::{self, FileSnapshots};
 use crate::sim::run_plan::{CorruptionKind, CorruptionTarget};
 use millrace_rt as rt;
-use millrace_rt::sim::{CrashPolicy, NodeId};
+use millrace_rt::sim::{CrashPolicy, MachineId};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// Where the clients run.
-const CLIENTS: NodeId = NodeId::FIRST;
+const CLIENTS: MachineId = MachineId::FIRST;
 
 /// How far a wall clock may be off. Records of clients are refused by a broker that is an hour behind them.
 const BEHIND_MS: u64 = 3_000_000;
@@ -158,7 +158,7 @@ impl FaultInjector<'_> {
             .nodes()
             .into_iter()
             .filter(|other| *other != node);
-        let others: Vec<NodeId> = others.map(machine).chain([CLIENTS]).collect();
+        let others: Vec<MachineId> = others.map(machine).chain([CLIENTS]).collect();
         others
             .iter()
             .for_each(|other| net.partition(machine(node), *other));

@@ -17,7 +17,7 @@ use millrace_meta::{
     ApplyError, Command, FeatureLevel, Image, PartitionChange, PartitionMeta, QuorumRole,
 };
 use millrace_net::{Listeners, NetConfig, NetShared, serve};
-use millrace_rt::sim::{CrashPolicy, NodeId, Sim};
+use millrace_rt::sim::{CrashPolicy, MachineId, Sim};
 use millrace_rt::{self as rt, Class, Listener};
 use millrace_types::PartitionId;
 use std::cell::{Cell, RefCell};
@@ -66,8 +66,8 @@ pub fn client_address(node: i32) -> SocketAddr {
     address(node, CLIENT_PORT)
 }
 
-pub fn machine(node: i32) -> NodeId {
-    NodeId(node as u32)
+pub fn machine(node: i32) -> MachineId {
+    MachineId(node as u32)
 }
 
 /// The options of a new node that knows only the seeds. Gives its machine an address, which the node then advertises.
@@ -436,7 +436,7 @@ impl Cluster {
     }
 
     /// Gives a node that does not run an empty disk, and returns where the old one lies.
-    pub fn take_disk(&self, node: i32) -> NodeId {
+    pub fn take_disk(&self, node: i32) -> MachineId {
         let place = self.spare_disk();
         self.exchange_disk(node, place);
         for dir in self
@@ -452,7 +452,7 @@ impl Cluster {
     }
 
     /// Takes an atomic snapshot of a node's files, and returns where the copy lies.
-    pub fn copy_disk(&self, node: i32) -> NodeId {
+    pub fn copy_disk(&self, node: i32) -> MachineId {
         let place = self.spare_disk();
         let copy = self.sim.disk_of(place);
         for (path, bytes) in corruption::snapshot_files(&self.sim.disk_of(machine(node))) {
@@ -461,12 +461,12 @@ impl Cluster {
         place
     }
 
-    fn spare_disk(&self) -> NodeId {
-        NodeId(SHELF + self.taken.replace(self.taken.get() + 1))
+    fn spare_disk(&self) -> MachineId {
+        MachineId(SHELF + self.taken.replace(self.taken.get() + 1))
     }
 
     /// Exchanges the disk of a node that does not run with one that was taken out.
-    pub fn exchange_disk(&self, node: i32, place: NodeId) {
+    pub fn exchange_disk(&self, node: i32, place: MachineId) {
         self.sim.swap_disks(machine(node), place);
     }
 

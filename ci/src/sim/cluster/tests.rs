@@ -14,7 +14,7 @@ use millrace_coord::{GROUP_TOPIC, partition_of};
 use millrace_engine::api::locate;
 use millrace_meta::QuorumRole;
 use millrace_rt as rt;
-use millrace_rt::sim::{CrashPolicy, NodeId, Sim, SimConfig};
+use millrace_rt::sim::{CrashPolicy, MachineId, Sim, SimConfig};
 use std::path::Path;
 use std::time::Duration;
 
@@ -370,7 +370,7 @@ fn empty_disk_is_fully_replicated() {
             // A replaced disk takes its place again, and so does the one that it has displaced.
             cluster.kill(2, CrashPolicy::Process);
             let newest = cluster.take_disk(2);
-            let oldest = NodeId(newest.0 - 2);
+            let oldest = MachineId(newest.0 - 2);
             cluster.exchange_disk(2, oldest);
             cluster.start_all().await.unwrap();
             assert!(cluster.wait_for_full_isr(TOPIC).await);

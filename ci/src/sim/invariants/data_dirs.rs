@@ -3,7 +3,7 @@
 use super::{Check, Violation};
 use crate::sim::disks::{DATA_DIRS, is_in_move_directory};
 use millrace_engine::offline::inspect::{Directories, Finding, Level, verify};
-use millrace_rt::sim::{NodeId, Sim, SimDisk};
+use millrace_rt::sim::{MachineId, Sim, SimDisk};
 use std::collections::BTreeMap;
 use std::path::Path;
 
@@ -39,7 +39,7 @@ fn identified_partition(file: &Path) -> Option<&str> {
 }
 
 /// Runs `millrace verify` on a stopped node. The manifest names the directories after the first.
-pub async fn verify_offline(sim: &Sim, node: NodeId) -> Check {
+pub async fn verify_offline(sim: &Sim, node: MachineId) -> Check {
     let verifying = async {
         let dirs = Directories::new(DATA_DIRS[0].into(), None);
         let mut corrupt = Vec::new();

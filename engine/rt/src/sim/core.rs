@@ -16,7 +16,7 @@ use super::super::task::splitmix64;
 use super::super::time::{Mono, nanos};
 use super::disk::Disk;
 use super::net::Net;
-use super::{Between, CrashPolicy, NodeId, Owner, SimConfig};
+use super::{Between, CrashPolicy, MachineId, Owner, SimConfig};
 
 thread_local! {
     static CURRENT: RefCell<Option<Rc<Core>>> = const { RefCell::new(None) };
@@ -97,7 +97,7 @@ impl Wake for TaskWaker {
 }
 
 struct Task {
-    node: NodeId,
+    node: MachineId,
     shard: Option<usize>,
     /// `None` while the task is being polled.
     future: Option<Pin<Box<dyn Future<Output = ()>>>>,
@@ -118,9 +118,9 @@ pub(crate) struct Core {
     clock: Cell<u64>,
     wall_offset_ms: Cell<i64>,
     /// How far the wall clocks of some nodes are off.
-    wrong_walls: RefCell<BTreeMap<NodeId, i64>>,
+    wrong_walls: RefCell<BTreeMap<MachineId, i64>>,
     /// Nodes that stand still, and the tasks that wait for them.
-    frozen: RefCell<BTreeMap<NodeId, Vec<TaskId>>>,
+    frozen: RefCell<BTreeMap<MachineId, Vec<TaskId>>>,
     tasks: RefCell<BTreeMap<TaskId, Task>>,
     next_task: Cell<TaskId>,
     ready: Arc<Mutex<Vec<TaskId>>>,
@@ -130,12 +130,12 @@ pub(crate) struct Core {
     task: Cell<TaskId>,
     /// For each task, the waits that completed at their first poll since time last moved.
     idle_waits: RefCell<BTreeMap<TaskId, u32>>,
-    node: Cell<NodeId>,
+    node: Cell<MachineId>,
     /// The shard of the running task, which the tasks that it spawns inherit.
     shard: Cell<Option<usize>>,
-    wakeups: RefCell<BTreeMap<(NodeId, usize), Wakeups>>,
-    dying: Cell<Option<NodeId>>,
-    disks: RefCell<BTreeMap<NodeId, Disk>>,
+    wakeups: RefCell<BTreeMap<(MachineId, usize), Wakeups>>,
+    dying: Cell<Option<MachineId>>,
+    disks: RefCell<BTreeMap<MachineId, Disk>>,
     pub(super) net: RefCell<Net>,
     trace: Cell<u64>,
     polls: Cell<u64>,
@@ -167,7 +167,7 @@ impl Core {
             next_timer: Cell::new(0),
             task: Cell::new(ROOT),
             idle_waits: RefCell::default(),
-            node: Cell::new(NodeId::FIRST),
+            node: Cell::new(MachineId::FIRST),
             shard: Cell::new(None),
             wakeups: RefCell::default(),
             dying: Cell::new(None),
@@ -215,15 +215,15 @@ impl Core {
         self.cfg.wall_start_ms + elapsed + self.wall_offset_ms.get() + wrong
     }
 
-    pub(super) fn set_wall_off(&self, node: NodeId, by_ms: i64) {
+    pub(super) fn set_wall_off(&self, node: MachineId, by_ms: i64) {
         self.wrong_walls.borrow_mut().insert(node, by_ms);
     }
 
-    pub(super) fn freeze(&self, node: NodeId) {
+    pub(super) fn freeze(&self, node: MachineId) {
         self.frozen.borrow_mut().entry(node).or_default();
     }
 
-    pub(super) fn thaw(&self, node: NodeId) {
+    pub(super) fn thaw(&self, node: MachineId) {
         let held = self.frozen.borrow_mut().remove(&node);
         self.ready_list().extend(held.unwrap_or_default());
     }
@@ -281,21 +281,21 @@ impl Core {
         Duration::from_nanos(if slow { ns * 20 } else { ns })
     }
 
-    pub(super) fn node(&self) -> NodeId {
+    pub(super) fn node(&self) -> MachineId {
         self.node.get()
     }
 
-    pub(super) fn nodes(&self) -> Vec<NodeId> {
-        let mut nodes: Vec<NodeId> = self.tasks.borrow().values().map(|t| t.node).collect();
+    pub(super) fn nodes(&self) -> Vec<MachineId> {
+        let mut nodes: Vec<MachineId> = self.tasks.borrow().values().map(|t| t.node).collect();
         nodes.extend(self.disks.borrow().keys());
         nodes.extend(self.net_nodes());
-        nodes.push(NodeId::FIRST);
+        nodes.push(MachineId::FIRST);
         nodes.sort();
         nodes.dedup();
         nodes
     }
 
-    pub(super) fn with_disk<T>(&self, node: NodeId, f: impl FnOnce(&mut Disk) -> T) -> T {
+    pub(super) fn with_disk<T>(&self, node: MachineId, f: impl FnOnce(&mut Disk) -> T) -> T {
         let mut disks = self.disks.borrow_mut();
         let disk = disks
             .entry(node)
@@ -304,7 +304,7 @@ impl Core {
         f(disk)
     }
 
-    pub(super) fn with_node<T>(self: &Rc<Self>, node: NodeId, f: impl FnOnce() -> T) -> T {
+    pub(super) fn with_node<T>(self: &Rc<Self>, node: MachineId, f: impl FnOnce() -> T) -> T {
         let _enter = Enter::new(self);
         let before = self.node.replace(node);
         let out = f();
@@ -319,12 +319,12 @@ impl Core {
         out
     }
 
-    pub(super) fn wakeups(&self, node: NodeId, shard: usize) -> u64 {
+    pub(super) fn wakeups(&self, node: MachineId, shard: usize) -> u64 {
         let all = self.wakeups.borrow();
         all.get(&(node, shard)).map_or(0, |wakeups| wakeups.count)
     }
 
-    fn count_wakeup(&self, node: NodeId, shard: usize) {
+    fn count_wakeup(&self, node: MachineId, shard: usize) {
         let mut all = self.wakeups.borrow_mut();
         let wakeups = all.entry((node, shard)).or_default();
         let now = self.now();
@@ -373,7 +373,7 @@ impl Core {
         let _enter = Enter::new(self);
         let _report = Report(self);
         assert!(
-            self.node.get() == NodeId::FIRST,
+            self.node.get() == MachineId::FIRST,
             "block_on inside of block_on"
         );
         let root_waker = TaskWaker::new(ROOT, &self.ready);
@@ -394,7 +394,7 @@ impl Core {
                 continue;
             }
             root_waker.queued.store(false, Ordering::Release);
-            self.node.set(NodeId::FIRST);
+            self.node.set(MachineId::FIRST);
             if let Poll::Ready(v) = root.as_mut().poll(&mut Context::from_waker(&waker)) {
                 self.forget_root();
                 return Some(v);
@@ -480,7 +480,7 @@ impl Core {
         // Drops a task that completed, or that crashed its own node.
         drop(future);
         self.shard.set(None);
-        self.node.set(NodeId::FIRST);
+        self.node.set(MachineId::FIRST);
     }
 
     fn advance(&self) {
@@ -534,7 +534,7 @@ impl Core {
     }
 
     /// Drops tasks while the simulation is current, because their destructors use it.
-    pub(super) fn drop_tasks(self: &Rc<Self>, which: impl Fn(NodeId) -> bool) {
+    pub(super) fn drop_tasks(self: &Rc<Self>, which: impl Fn(MachineId) -> bool) {
         let _enter = Enter::new(self);
         loop {
             let dead: Vec<Task> = {
@@ -560,7 +560,7 @@ impl Core {
         }
     }
 
-    pub(super) fn crash_node(self: &Rc<Self>, node: NodeId, policy: CrashPolicy) {
+    pub(super) fn crash_node(self: &Rc<Self>, node: MachineId, policy: CrashPolicy) {
         let _enter = Enter::new(self);
         self.note(u64::from(node.0) ^ 0xc7a5_4000);
         // The disk first: the crash, not the tasks' destructors, decides about operations in flight.
@@ -576,7 +576,7 @@ impl Core {
         self.thaw(node);
     }
 
-    pub(super) fn swap_disks(&self, a: NodeId, b: NodeId) {
+    pub(super) fn swap_disks(&self, a: MachineId, b: MachineId) {
         let mut disks = self.disks.borrow_mut();
         let [first, second] = [a, b].map(|node| {
             let disk = disks.remove(&node);
@@ -600,7 +600,7 @@ impl Drop for Report<'_> {
                 self.0.polls.get()
             );
         }
-        self.0.node.set(NodeId::FIRST);
+        self.0.node.set(MachineId::FIRST);
     }
 }
 

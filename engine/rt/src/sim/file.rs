@@ -9,7 +9,7 @@ use std::rc::Rc;
 use super::super::file::{DirectBuf, OpenOptions, Overwritable};
 use super::core::{Core, current};
 use super::disk::{Direction, Disk, Entry, FaultOp, Ino, errno};
-use super::{NodeId, SimDisk};
+use super::{MachineId, SimDisk};
 
 impl SimDisk {
     /// With `true`, direct-I/O files cannot be written or opened for writing: both fail with EROFS.
@@ -50,7 +50,7 @@ impl SimDisk {
 
 #[derive(Debug)]
 pub(crate) struct SimFile {
-    node: NodeId,
+    node: MachineId,
     ino: Ino,
     device: u64,
     handle: u64,

@@ -10,7 +10,7 @@ use super::super::file::OpenOptions;
 use super::super::fs::{DirEntry, Space, Stat, parent, tmp_name};
 use super::core::Core;
 use super::disk::{Disk, Entry, FaultOp, errno};
-use super::{NodeId, SimFile};
+use super::{MachineId, SimFile};
 
 /// The simulated file system of the calling task's node.
 pub(crate) struct SimFs {
@@ -36,7 +36,7 @@ impl SimFs {
 
     fn step_at<T>(
         &self,
-        node: NodeId,
+        node: MachineId,
         life: u32,
         f: impl FnOnce(&mut Disk) -> io::Result<T>,
     ) -> io::Result<T> {

@@ -26,13 +26,13 @@ use super::task::Class;
 use super::time::Mono;
 
 /// A simulated machine with a disk and an address, whose tasks live and die together. A task runs on the node of the
-/// task that started it. The future given to [`Sim::block_on`] runs on [`NodeId::FIRST`].
+/// task that started it. The future given to [`Sim::block_on`] runs on [`MachineId::FIRST`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct NodeId(pub u32);
+pub struct MachineId(pub u32);
 
-impl NodeId {
+impl MachineId {
     /// The default node.
-    pub const FIRST: NodeId = NodeId(0);
+    pub const FIRST: MachineId = MachineId(0);
 }
 
 /// A uniform choice between two durations, both included.
@@ -221,7 +221,7 @@ impl Sim {
     /// Starts a task on a node, as a shard of a simulated broker.
     pub fn spawn_on<T: 'static>(
         &self,
-        node: NodeId,
+        node: MachineId,
         f: impl Future<Output = T> + 'static,
     ) -> Joined<T> {
         self.0
@@ -234,7 +234,7 @@ impl Sim {
     }
 
     /// How often a shard has woken up, for any reason: the number of distinct instants at which its tasks ran.
-    pub fn wakeups(&self, node: NodeId, shard: usize) -> u64 {
+    pub fn wakeups(&self, node: MachineId, shard: usize) -> u64 {
         self.0.wakeups(node, shard)
     }
 
@@ -247,7 +247,7 @@ impl Sim {
 
     /// Crashes one node. Its tasks are dropped (the calling task, too, when it next waits), its sockets are reset, and
     /// `policy` decides what remains on its disk. The future given to `block_on` is never dropped.
-    pub fn crash_node(&self, node: NodeId, policy: CrashPolicy) {
+    pub fn crash_node(&self, node: MachineId, policy: CrashPolicy) {
         self.0.crash_node(node, policy);
     }
 
@@ -257,7 +257,7 @@ impl Sim {
     }
 
     /// The node whose task runs now.
-    pub fn node(&self) -> NodeId {
+    pub fn node(&self) -> MachineId {
         self.0.node()
     }
 
@@ -277,22 +277,22 @@ impl Sim {
     }
 
     /// Sets how far the wall clock of one node is off.
-    pub fn set_wall_off(&self, node: NodeId, by_ms: i64) {
+    pub fn set_wall_off(&self, node: MachineId, by_ms: i64) {
         self.0.set_wall_off(node, by_ms);
     }
 
     /// Stops the tasks of a node, as SIGSTOP does. Its connections stay open.
-    pub fn freeze(&self, node: NodeId) {
+    pub fn freeze(&self, node: MachineId) {
         self.0.freeze(node);
     }
 
     /// Lets a node go on.
-    pub fn thaw(&self, node: NodeId) {
+    pub fn thaw(&self, node: MachineId) {
         self.0.thaw(node);
     }
 
     /// Exchanges the disks of two nodes, neither of which runs. A node that never ran has an empty one.
-    pub fn swap_disks(&self, a: NodeId, b: NodeId) {
+    pub fn swap_disks(&self, a: MachineId, b: MachineId) {
         self.0.swap_disks(a, b);
     }
 
@@ -303,11 +303,11 @@ impl Sim {
 
     /// The disk of the first node.
     pub fn disk(&self) -> SimDisk {
-        self.disk_of(NodeId::FIRST)
+        self.disk_of(MachineId::FIRST)
     }
 
     /// The disk of a node.
-    pub fn disk_of(&self, node: NodeId) -> SimDisk {
+    pub fn disk_of(&self, node: MachineId) -> SimDisk {
         SimDisk(self.0.clone(), node)
     }
 
@@ -319,7 +319,7 @@ impl Sim {
 
 /// Test hooks of a simulated disk.
 #[derive(Clone)]
-pub struct SimDisk(Rc<Core>, NodeId);
+pub struct SimDisk(Rc<Core>, MachineId);
 
 impl SimDisk {
     /// The next `n` reads fail with EIO.
@@ -448,39 +448,39 @@ pub struct SimNet(Rc<Core>);
 
 impl SimNet {
     /// Blocks all traffic between the two nodes until healed. Connections stay open, and their data waits.
-    pub fn partition(&self, a: NodeId, b: NodeId) {
+    pub fn partition(&self, a: MachineId, b: MachineId) {
         self.0.net_cut(a, b);
         self.0.net_cut(b, a);
     }
 
     /// Blocks what one node sends to another. What comes back arrives.
-    pub fn cut(&self, from: NodeId, to: NodeId) {
+    pub fn cut(&self, from: MachineId, to: MachineId) {
         self.0.net_cut(from, to);
     }
 
     /// Drops the packets above `bytes` that one node sends to another. A connection stalls at its first such write, until healed.
-    pub fn limit_mtu(&self, from: NodeId, to: NodeId, bytes: usize) {
+    pub fn limit_mtu(&self, from: MachineId, to: MachineId, bytes: usize) {
         self.0.net_limit_mtu(from, to, bytes);
     }
 
     /// Loses this percentage of the writes that one node sends to another. Each arrives after a retransmission timeout.
-    pub fn lose(&self, from: NodeId, to: NodeId, percent: u32) {
+    pub fn lose(&self, from: MachineId, to: MachineId, percent: u32) {
         self.0.net_lose(from, to, percent * 10_000);
     }
 
     /// Has traffic take so much longer, both ways.
-    pub fn slow(&self, a: NodeId, b: NodeId, extra: Duration) {
+    pub fn slow(&self, a: MachineId, b: MachineId, extra: Duration) {
         self.0.net_slow(a, b, extra);
         self.0.net_slow(b, a, extra);
     }
 
     /// Ends what is wrong between the two nodes.
-    pub fn heal(&self, a: NodeId, b: NodeId) {
+    pub fn heal(&self, a: MachineId, b: MachineId) {
         self.0.net_heal(a, b);
     }
 
     /// Resets all connections between the two nodes, or within one.
-    pub fn reset_between(&self, a: NodeId, b: NodeId) {
+    pub fn reset_between(&self, a: MachineId, b: MachineId) {
         self.0.net_reset_between(a, b);
     }
 
@@ -495,11 +495,11 @@ impl SimNet {
     }
 
     /// Sets the addresses of a machine's interfaces.
-    pub fn set_addresses(&self, node: NodeId, addresses: &[std::net::IpAddr]) {
+    pub fn set_addresses(&self, node: MachineId, addresses: &[std::net::IpAddr]) {
         self.0.net_set_addresses(node, addresses);
     }
 
-    pub fn traffic(&self, node: NodeId) -> Traffic {
+    pub fn traffic(&self, node: MachineId) -> Traffic {
         self.0.net_traffic(node)
     }
 

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use super::super::net::{Peer, TcpStats};
 use super::super::time::Mono;
-use super::NodeId;
+use super::MachineId;
 use super::core::{Core, current};
 use super::disk::errno;
 
@@ -29,9 +29,9 @@ struct Piece {
 }
 
 struct Sock {
-    node: NodeId,
+    node: MachineId,
     peer: Option<SockId>,
-    peer_node: NodeId,
+    peer_node: MachineId,
     local: SocketAddr,
     remote: SocketAddr,
     /// Data from the peer, with the arrival time of each piece.
@@ -58,7 +58,7 @@ impl Sock {
 
 struct ListenerState {
     id: u64,
-    node: NodeId,
+    node: MachineId,
     handles: u32,
     queue: VecDeque<SockId>,
     waiting: Vec<Waker>,
@@ -69,18 +69,18 @@ pub(super) struct Net {
     socks: BTreeMap<SockId, Sock>,
     listeners: BTreeMap<SocketAddr, ListenerState>,
     /// Sender and receiver whose traffic waits.
-    blocked_links: BTreeSet<(NodeId, NodeId)>,
+    blocked_links: BTreeSet<(MachineId, MachineId)>,
     /// What traffic takes longer, by sender and receiver.
-    slow: BTreeMap<(NodeId, NodeId), Duration>,
+    slow: BTreeMap<(MachineId, MachineId), Duration>,
     /// The largest write that arrives, by sender and receiver.
-    mtus: BTreeMap<(NodeId, NodeId), usize>,
+    mtus: BTreeMap<(MachineId, MachineId), usize>,
     /// The writes per million that are retransmitted, by sender and receiver.
-    loss_ppm: BTreeMap<(NodeId, NodeId), u32>,
+    loss_ppm: BTreeMap<(MachineId, MachineId), u32>,
     /// DNS, by lowercase host name.
     names: BTreeMap<String, Vec<IpAddr>>,
     /// The addresses that each machine takes for its own. Listeners may bind any.
-    addresses: BTreeMap<NodeId, Vec<IpAddr>>,
-    traffic: BTreeMap<NodeId, Traffic>,
+    addresses: BTreeMap<MachineId, Vec<IpAddr>>,
+    traffic: BTreeMap<MachineId, Traffic>,
     next: u64,
 }
 
@@ -97,7 +97,7 @@ pub struct Traffic {
 const EPHEMERAL: u64 = 32_768;
 const EPHEMERAL_COUNT: u64 = 28_000;
 
-fn pair(a: NodeId, b: NodeId) -> (NodeId, NodeId) {
+fn pair(a: MachineId, b: MachineId) -> (MachineId, MachineId) {
     (a.min(b), a.max(b))
 }
 
@@ -108,11 +108,11 @@ fn wake_all(wakers: impl IntoIterator<Item = Waker>) {
 }
 
 impl Net {
-    fn is_blocked(&self, from: NodeId, to: NodeId) -> bool {
+    fn is_blocked(&self, from: MachineId, to: MachineId) -> bool {
         self.blocked_links.contains(&(from, to))
     }
 
-    fn extra(&self, from: NodeId, to: NodeId) -> Duration {
+    fn extra(&self, from: MachineId, to: MachineId) -> Duration {
         self.slow.get(&(from, to)).copied().unwrap_or_default()
     }
 
@@ -175,7 +175,7 @@ impl Core {
         self.now() + self.pick(self.cfg.packet)
     }
 
-    pub(super) fn net_nodes(&self) -> Vec<NodeId> {
+    pub(super) fn net_nodes(&self) -> Vec<MachineId> {
         let net = self.net.borrow();
         let socks = net.socks.values().map(|s| s.node);
         socks
@@ -192,7 +192,7 @@ impl Core {
         names.insert(host.to_ascii_lowercase(), addresses.to_vec());
     }
 
-    pub(super) fn net_set_addresses(&self, node: NodeId, addresses: &[IpAddr]) {
+    pub(super) fn net_set_addresses(&self, node: MachineId, addresses: &[IpAddr]) {
         let mut net = self.net.borrow_mut();
         net.addresses.insert(node, addresses.to_vec());
     }
@@ -208,7 +208,7 @@ impl Core {
         net.addresses.get(&self.node()).cloned().unwrap_or_default()
     }
 
-    pub(super) fn net_traffic(&self, node: NodeId) -> Traffic {
+    pub(super) fn net_traffic(&self, node: MachineId) -> Traffic {
         self.net
             .borrow()
             .traffic
@@ -221,23 +221,23 @@ impl Core {
         self.net.borrow().socks.len()
     }
 
-    pub(super) fn net_cut(&self, from: NodeId, to: NodeId) {
+    pub(super) fn net_cut(&self, from: MachineId, to: MachineId) {
         self.net.borrow_mut().blocked_links.insert((from, to));
     }
 
-    pub(super) fn net_slow(&self, from: NodeId, to: NodeId, extra: Duration) {
+    pub(super) fn net_slow(&self, from: MachineId, to: MachineId, extra: Duration) {
         self.net.borrow_mut().slow.insert((from, to), extra);
     }
 
-    pub(super) fn net_limit_mtu(&self, from: NodeId, to: NodeId, bytes: usize) {
+    pub(super) fn net_limit_mtu(&self, from: MachineId, to: MachineId, bytes: usize) {
         self.net.borrow_mut().mtus.insert((from, to), bytes);
     }
 
-    pub(super) fn net_lose(&self, from: NodeId, to: NodeId, ppm: u32) {
+    pub(super) fn net_lose(&self, from: MachineId, to: MachineId, ppm: u32) {
         self.net.borrow_mut().loss_ppm.insert((from, to), ppm);
     }
 
-    pub(super) fn net_heal(&self, a: NodeId, b: NodeId) {
+    pub(super) fn net_heal(&self, a: MachineId, b: MachineId) {
         let mut net = self.net.borrow_mut();
         for way in [(a, b), (b, a)] {
             net.blocked_links.remove(&way);
@@ -259,7 +259,7 @@ impl Core {
         wake_all(wakers);
     }
 
-    pub(super) fn net_reset_between(&self, a: NodeId, b: NodeId) {
+    pub(super) fn net_reset_between(&self, a: MachineId, b: MachineId) {
         let now = self.now();
         let mut net = self.net.borrow_mut();
         let ids: Vec<SockId> = net
@@ -274,7 +274,7 @@ impl Core {
     }
 
     /// Removes the sockets of a node. Their peers are reset a packet's time later.
-    pub(super) fn net_crash(&self, node: NodeId) {
+    pub(super) fn net_crash(&self, node: MachineId) {
         let mut net = self.net.borrow_mut();
         net.listeners.retain(|_, l| l.node != node);
         let ids: Vec<SockId> = net

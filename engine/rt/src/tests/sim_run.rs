@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 use std::rc::Rc;
 use std::time::Duration;
 
-use super::super::sim::{CrashPolicy, NodeId, Sim, SimConfig};
+use super::super::sim::{CrashPolicy, MachineId, Sim, SimConfig};
 use super::super::*;
 use super::{filled, pattern};
 
@@ -195,7 +195,7 @@ fn a_node_dies_with_its_tasks_and_connections() {
         let handle = sim.clone();
         sim.block_on(async move {
             let addr = "10.0.0.2:92".parse().unwrap();
-            let node = NodeId(2);
+            let node = MachineId(2);
             let serve = move || async move {
                 let l = Listener::bind(addr).unwrap();
                 loop {
@@ -244,7 +244,7 @@ fn a_partition_delays_and_a_reset_breaks() {
         let handle = sim.clone();
         sim.block_on(async move {
             let addr = "10.0.0.2:92".parse().unwrap();
-            let node = NodeId(2);
+            let node = MachineId(2);
             drop(handle.spawn_on(node, async move {
                 let l = Listener::bind(addr).unwrap();
                 loop {
@@ -262,19 +262,19 @@ fn a_partition_delays_and_a_reset_breaks() {
             sleep(Duration::from_millis(1)).await;
             let mut s = TcpStream::connect(addr).await.unwrap();
             let net = handle.net();
-            net.partition(NodeId::FIRST, node);
+            net.partition(MachineId::FIRST, node);
             s.write_all(b"x").await.unwrap();
             let mut b = [0; 8];
             let minute = Duration::from_secs(60);
             assert!(timeout(minute, s.read(&mut b)).await.is_none());
             let e = TcpStream::connect(addr).await.unwrap_err();
             assert_eq!(e.kind(), ErrorKind::TimedOut);
-            net.heal(NodeId::FIRST, node);
+            net.heal(MachineId::FIRST, node);
             assert_eq!(s.read(&mut b).await.unwrap(), 1);
             assert_eq!(b[0], b'x');
             assert!(TcpStream::connect(addr).await.is_ok());
 
-            net.reset_between(NodeId::FIRST, node);
+            net.reset_between(MachineId::FIRST, node);
             let e = s.read(&mut b).await.unwrap_err();
             assert_eq!(e.kind(), ErrorKind::ConnectionReset);
             drop(s);

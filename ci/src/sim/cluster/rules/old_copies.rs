@@ -5,13 +5,13 @@ use crate::sim::cluster::client::{Client, TOPIC};
 use crate::sim::cluster::nodes::{Cluster, NODES, machine};
 use millrace_base::injected_bug::InjectedBug;
 use millrace_rt as rt;
-use millrace_rt::sim::{CrashPolicy, NodeId};
+use millrace_rt::sim::{CrashPolicy, MachineId};
 use std::time::Duration;
 
 const REMEDY: &str = "Move the file away";
 
 /// Stops a node, backs it up and starts it again.
-async fn cold_backup(cluster: &Cluster, node: i32) -> NodeId {
+async fn cold_backup(cluster: &Cluster, node: i32) -> MachineId {
     cluster.stop(node).await.unwrap();
     let backup = cluster.copy_disk(node);
     cluster.start_all().await.unwrap();
@@ -20,7 +20,7 @@ async fn cold_backup(cluster: &Cluster, node: i32) -> NodeId {
 }
 
 /// Kills all nodes and restarts all but `node`, which is restored. The new Raft leader knows nothing of its progress.
-async fn restore_after_outage(cluster: &Cluster, node: i32, backup: NodeId) {
+async fn restore_after_outage(cluster: &Cluster, node: i32, backup: MachineId) {
     NODES
         .into_iter()
         .for_each(|node| cluster.kill(node, CrashPolicy::Process));

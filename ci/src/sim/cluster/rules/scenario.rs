@@ -9,7 +9,7 @@ use crate::sim::wire::Conn;
 use bytes::Bytes;
 use millrace_base::injected_bug::InjectedBug;
 use millrace_meta::PartitionMeta;
-use millrace_rt::sim::{CrashPolicy, NodeId, Sim, SimConfig};
+use millrace_rt::sim::{CrashPolicy, MachineId, Sim, SimConfig};
 use millrace_rt::{self as rt, Class, Joined};
 use millrace_wire::batch::BatchBuilder;
 use millrace_wire::compress::Compression;
@@ -123,7 +123,7 @@ pub async fn start_five(cluster: &Cluster) -> [i32; 5] {
 }
 
 /// Kills a node and restores its disk from `copy`, except for the metadata file, so that the quorum does not reject it.
-pub fn restore_partitions(cluster: &Cluster, node: i32, copy: NodeId) {
+pub fn restore_partitions(cluster: &Cluster, node: i32, copy: MachineId) {
     cluster.kill(node, CrashPolicy::Process);
     let file = Path::new(METADATA_FILE);
     let metadata = cluster.sim.disk_of(machine(node)).read_raw(file).unwrap();

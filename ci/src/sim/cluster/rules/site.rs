@@ -8,7 +8,7 @@ use crate::sim::cluster::nodes::{
 use crate::sim::corruption;
 use millrace_engine::api::{ClusterConfig, EngineConfig, OnFatal, PEER_PORT, PeerOptions, locate};
 use millrace_meta::{Image, QuorumRole};
-use millrace_rt::sim::{CrashPolicy, NodeId, Sim, SimConfig};
+use millrace_rt::sim::{CrashPolicy, MachineId, Sim, SimConfig};
 use millrace_rt::{self as rt, dns};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -184,9 +184,9 @@ impl Site {
     }
 
     /// Kills a machine and gives it an empty disk. Returns where the old one is kept.
-    pub fn take_disk(&self, host: i32) -> NodeId {
+    pub fn take_disk(&self, host: i32) -> MachineId {
         self.kill(host);
-        let shelf = NodeId(SHELF + self.shelved.replace(self.shelved.get() + 1));
+        let shelf = MachineId(SHELF + self.shelved.replace(self.shelved.get() + 1));
         self.sim.swap_disks(machine(host), shelf);
         shelf
     }
