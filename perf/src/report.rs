@@ -142,7 +142,7 @@ fn notes(result: &RunResult, open_loop: bool) -> Vec<String> {
 }
 
 /// Reports a requested rate that was not reached, even if the late requests were sent after the window.
-fn missed_rate(workload: &Workload, result: &RunResult) -> Option<String> {
+pub(crate) fn missed_rate(workload: &Workload, result: &RunResult) -> Option<String> {
     let rate = workload.producing.as_ref()?.requests_per_second?;
     let produced = result.produced.as_ref()?;
     // At a low rate, the window's edges alone can cost a request.
