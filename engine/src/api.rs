@@ -10,6 +10,7 @@ use millrace_meta::Image;
 use millrace_rt as rt;
 use millrace_storage::response_memory::ResponseBytes;
 use millrace_types::PartitionId;
+use millrace_types::node_id::NodeId;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -166,9 +167,8 @@ impl Broker {
     }
 
     /// Nodes whose connections broke a moment ago. A client that is sent to one of them fails, and retries only after a backoff.
-    pub fn broken_links(&self) -> Vec<i32> {
-        let nodes = self.shard.replication().disconnected_nodes();
-        nodes.into_iter().map(|node| node.0).collect()
+    pub fn broken_links(&self) -> Vec<NodeId> {
+        self.shard.replication().disconnected_nodes()
     }
 
     /// Whether this node has lost contact with the controller, so that its metadata may be stale.

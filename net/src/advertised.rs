@@ -7,6 +7,7 @@ use crate::config::ListenerConfig;
 use millrace_engine::api::Redirect;
 use millrace_meta::{Broker, Image, PartitionMeta, Topic};
 use millrace_types::core_ids::{IDS_PER_NODE, node_of_core};
+use millrace_types::node_id::NodeId;
 use millrace_types::owner;
 use millrace_types::{PartitionId, TopicId};
 use millrace_wire::{ErrorCode, Str};
@@ -93,7 +94,7 @@ pub(crate) enum AssignmentError {
         partition: usize,
         wanted: i32,
         is: i32,
-        node: i32,
+        node: NodeId,
     },
     #[error(
         "Partition {partition} cannot be on both broker {first} and broker {second}: they are cores of one node."
@@ -109,7 +110,7 @@ pub(crate) enum AssignmentError {
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct NodeAssignment {
     /// Node ids by partition.
-    pub(crate) nodes: Vec<Vec<i32>>,
+    pub(crate) nodes: Vec<Vec<NodeId>>,
     /// The shard of partition 0 of the topic, if the assignment names cores.
     pub(crate) first_shard: Option<usize>,
 }
@@ -121,9 +122,9 @@ pub(crate) struct AdvertisedBrokers<'a> {
     /// This node's cores, if they are advertised.
     cores: Option<CoreIds>,
     /// The nodes of a cluster whose cores are advertised, with their ports. Comes from the metadata, so all nodes have the same view.
-    cluster_cores: BTreeMap<i32, (CoreIds, &'a [u16])>,
+    cluster_cores: BTreeMap<NodeId, (CoreIds, &'a [u16])>,
     /// Nodes that are probably down, though not fenced yet.
-    unreachable: Vec<i32>,
+    unreachable: Vec<NodeId>,
     /// Knows which replicas of this node are on a failed disk.
     engine: Option<&'a millrace_engine::api::Broker>,
     redirect: Option<(Redirect, &'a Cell<bool>)>,
@@ -137,14 +138,14 @@ impl<'a> AdvertisedBrokers<'a> {
     ) -> AdvertisedBrokers<'a> {
         let ids = || {
             assert_eq!(config.core_ports.len(), shards, "each shard has its port");
-            CoreIds::new(image.node_id, shards).expect("checked when the shards got their ports")
+            CoreIds::new(image.node_id.0, shards).expect("checked when the shards got their ports")
         };
         let is_alone = image.members.len().max(image.founders) <= 1;
         // Larger node IDs could collide with those of cores.
         let has_room = image
             .brokers
             .last()
-            .is_none_or(|node| node.id < IDS_PER_NODE);
+            .is_none_or(|node| node.id.0 < IDS_PER_NODE);
         let registered = image
             .brokers
             .iter()
@@ -153,9 +154,9 @@ impl<'a> AdvertisedBrokers<'a> {
                 let ports = node
                     .core_ports(&config.name)
                     .filter(|ports| !ports.is_empty())?;
-                Some((node.id, (CoreIds::new(node.id, ports.len()).ok()?, ports)))
+                Some((node.id, (CoreIds::new(node.id.0, ports.len()).ok()?, ports)))
             });
-        let cluster_cores: BTreeMap<i32, (CoreIds, &[u16])> = registered.collect();
+        let cluster_cores: BTreeMap<NodeId, (CoreIds, &[u16])> = registered.collect();
         let in_cluster = cluster_cores.get(&image.node_id).map(|(cores, _)| *cores);
         AdvertisedBrokers {
             image,
@@ -176,7 +177,7 @@ impl<'a> AdvertisedBrokers<'a> {
     }
 
     /// Reports the partitions led by these nodes as leaderless.
-    pub(crate) fn with_unreachable(self, unreachable: Vec<i32>) -> AdvertisedBrokers<'a> {
+    pub(crate) fn with_unreachable(self, unreachable: Vec<NodeId>) -> AdvertisedBrokers<'a> {
         AdvertisedBrokers {
             unreachable,
             ..self
@@ -240,7 +241,7 @@ impl<'a> AdvertisedBrokers<'a> {
     }
 
     /// The advertised cores of a node, and their ports.
-    fn cores_of(&self, node: i32) -> Option<(CoreIds, &[u16])> {
+    fn cores_of(&self, node: NodeId) -> Option<(CoreIds, &[u16])> {
         let own = self
             .cores
             .filter(|_| node == self.image.node_id && self.cluster_cores.is_empty());
@@ -249,8 +250,8 @@ impl<'a> AdvertisedBrokers<'a> {
     }
 
     /// The broker that clients see for a node's replica of a partition.
-    pub(crate) fn broker_id(&self, node: i32, partition: PartitionId) -> i32 {
-        self.cores_of(node).map_or(node, |(cores, _)| {
+    pub(crate) fn broker_id(&self, node: NodeId, partition: PartitionId) -> i32 {
+        self.cores_of(node).map_or(node.0, |(cores, _)| {
             cores.id(owner::shard_of(partition, cores.shards))
         })
     }
@@ -258,7 +259,7 @@ impl<'a> AdvertisedBrokers<'a> {
     /// The brokers that the controller has fenced, at their last addresses.
     pub(crate) fn fenced_brokers(&self) -> Vec<Endpoint> {
         let mut nodes = self.nodes();
-        nodes.retain(|node| !self.image.is_alive(node.id));
+        nodes.retain(|node| !self.image.is_alive(NodeId(node.id)));
         nodes
     }
 
@@ -276,16 +277,16 @@ impl<'a> AdvertisedBrokers<'a> {
         }
         let (host, port) = node.address(&self.config.name)?;
         Some(Endpoint {
-            id: node.id,
+            id: node.id.0,
             host: host.to_owned().into(),
             port: port.into(),
             rack,
         })
     }
 
-    fn local_endpoint(&self, id: i32, port: u16, rack: Option<Str>) -> Endpoint {
+    fn local_endpoint(&self, id: NodeId, port: u16, rack: Option<Str>) -> Endpoint {
         Endpoint {
-            id,
+            id: id.0,
             host: self.config.advertised_host.clone().into(),
             port: port.into(),
             rack,
@@ -300,7 +301,7 @@ impl<'a> AdvertisedBrokers<'a> {
 
     /// The broker to advertise as the controller. Any would do, but metadata changes run on shard 0.
     pub(crate) fn controller(&self) -> i32 {
-        self.cores.map_or(self.image.node_id, |cores| cores.id(0))
+        self.cores.map_or(self.image.node_id.0, |cores| cores.id(0))
     }
 
     pub(crate) fn partition(
@@ -310,16 +311,16 @@ impl<'a> AdvertisedBrokers<'a> {
         meta: &PartitionMeta,
     ) -> AdvertisedPartition {
         let partition = PartitionId::new(topic.id, index as i32);
-        let shown = |id: i32| self.broker_id(id, partition);
-        let all = |ids: &[i32]| ids.iter().map(|id| shown(*id)).collect();
-        let is_offline = |id: &&i32| !self.image.is_alive(**id);
+        let shown = |id: NodeId| self.broker_id(id, partition);
+        let all = |ids: &[NodeId]| ids.iter().map(|id| shown(*id)).collect();
+        let is_offline = |id: &&NodeId| !self.image.is_alive(**id);
         let mut isr = meta.isr.clone();
         // If the whole ISR is offline it stays listed, as in Kafka: one of its members has to return.
         if !isr.iter().all(|id| is_offline(&id)) {
             isr.retain(|id| !is_offline(&id));
         }
         // A fenced leader is not in the broker list, so clients could not look it up.
-        let leads = meta.leader >= 0
+        let leads = meta.leader != NodeId::NONE
             && !self.withhold_leader(meta)
             && !is_offline(&&meta.leader)
             && !self.unreachable.contains(&meta.leader);
@@ -352,12 +353,15 @@ impl<'a> AdvertisedBrokers<'a> {
     }
 
     /// The node that a broker id stands for.
-    pub(crate) fn node(&self, broker: i32) -> i32 {
-        let has_core = |node: &i32| {
+    pub(crate) fn node(&self, broker: i32) -> NodeId {
+        let has_core = |node: &NodeId| {
             self.cores_of(*node)
                 .is_some_and(|(cores, _)| cores.shard(broker).is_some())
         };
-        node_of_core(broker).filter(has_core).unwrap_or(broker)
+        node_of_core(broker)
+            .map(NodeId)
+            .filter(has_core)
+            .unwrap_or(NodeId(broker))
     }
 
     /// The broker ids of this node, as text.
@@ -406,7 +410,7 @@ impl<'a> AdvertisedBrokers<'a> {
             let mut own = None;
             for broker in brokers {
                 let shard = cores.shard(*broker);
-                if shard.is_none() && *broker != self.image.node_id {
+                if shard.is_none() && *broker != self.image.node_id.0 {
                     continue;
                 }
                 if let Some(first) = own.replace(*broker).filter(|first| first != broker) {
@@ -450,9 +454,9 @@ mod tests {
 
     /// Nodes 1 (this one) and 2, and a topic `t` with a partition for every list of replicas.
     fn image(replicas: &[&[i32]]) -> Image {
-        let mut image = Image::new("c".into(), 1, Default::default()).unwrap();
+        let mut image = Image::new("c".into(), NodeId(1), Default::default()).unwrap();
         let node = |id: i32| Command::RegisterNode {
-            id,
+            id: NodeId(id),
             host: format!("host{id}"),
             port: 9092,
             peer: None,
@@ -465,7 +469,10 @@ mod tests {
             partitions: -1,
             replication_factor: -1,
             has_automatic_replicas: false,
-            assignment: replicas.iter().map(|ids| ids.to_vec()).collect(),
+            assignment: replicas
+                .iter()
+                .map(|ids| ids.iter().copied().map(NodeId).collect())
+                .collect(),
             overrides: Overrides::new(),
         };
         for command in [node(1), node(2), topic] {
@@ -555,12 +562,11 @@ mod tests {
         let topic = image.topic("t").unwrap();
         let leaders = [0, 1].map(|i| advertised.partition(topic, i, &topic.partitions[i]).leader);
         assert_eq!(leaders, [1, 2]);
-        assert_eq!(advertised.node(1000), 1000);
+        assert_eq!(advertised.node(1000), NodeId(1000));
         let given = vec![vec![1000], vec![1]];
-        let assigned = advertised
-            .resolve_assignment(None, 0, given.clone())
-            .unwrap();
-        assert_eq!((assigned.nodes, assigned.first_shard), (given, None));
+        let assigned = advertised.resolve_assignment(None, 0, given).unwrap();
+        assert_eq!(assigned.nodes, [[NodeId(1000)], [NodeId(1)]]);
+        assert_eq!(assigned.first_shard, None);
     }
 
     #[test]
@@ -572,9 +578,9 @@ mod tests {
         let meta = PartitionMeta {
             unclean: LeaderEpoch::NONE,
             version: 0,
-            leader: -1,
+            leader: NodeId::NONE,
             leader_epoch: LeaderEpoch(3),
-            replicas: vec![7, 1],
+            replicas: vec![NodeId(7), NodeId(1)],
             isr: vec![],
             reassignment: None,
         };
@@ -599,7 +605,7 @@ mod tests {
         let fine = |brokers, first| {
             let assigned = assigned(None, 0, brokers).unwrap();
             assert_eq!(assigned.first_shard, first, "{brokers:?}");
-            let is_own = |id: &i32| [1, 2].contains(id);
+            let is_own = |id: &NodeId| [1, 2].contains(&id.0);
             assert!(assigned.nodes.iter().flatten().all(is_own));
         };
         fine(&[&[1], &[1]], None);
@@ -612,7 +618,7 @@ mod tests {
                 partition,
                 wanted,
                 is,
-                node: 1,
+                node: NodeId(1),
             })
         };
         assert_eq!(assigned(None, 0, &[&[1000], &[1000]]), other(1, 1000, 1001));
@@ -635,6 +641,9 @@ mod tests {
             other(5, 1000, 1001)
         );
         // Not a core of this node: left for the metadata to reject.
-        assert_eq!(assigned(None, 0, &[&[1003]]).unwrap().nodes, [[1003]]);
+        assert_eq!(
+            assigned(None, 0, &[&[1003]]).unwrap().nodes,
+            [[NodeId(1003)]]
+        );
     }
 }

@@ -302,6 +302,7 @@ impl ConnectionLimits {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use millrace_types::node_id::NodeId;
 
     #[test]
     fn connection_limits_grow_with_the_memory() {
@@ -332,7 +333,8 @@ mod tests {
                 ("max.connections.per.ip.overrides", overrides),
             ];
             let settings = settings.map(|(name, value)| (name.to_owned(), value.to_owned()));
-            let image = Image::new("c".into(), 1, Overrides::from(settings).into()).unwrap();
+            let image =
+                Image::new("c".into(), NodeId(1), Overrides::from(settings).into()).unwrap();
             ConnectionLimits::of(&image.broker_config, address.parse().unwrap()).per_address
         };
         assert_eq!(limit("5", "10.0.0.1:100", "10.0.0.1"), 100);
@@ -359,7 +361,7 @@ mod tests {
                 connections_by_descriptors: descriptors,
                 ..NetConfig::default()
             };
-            let image = Image::new("c".into(), 1, net.broker_settings().into()).unwrap();
+            let image = Image::new("c".into(), NodeId(1), net.broker_settings().into()).unwrap();
             assert_eq!(net.unauthenticated_max(&image.broker_config), expected);
         }
     }
@@ -367,7 +369,7 @@ mod tests {
     #[test]
     fn reported_kafka_settings_match_the_effective_config() {
         let net = NetConfig::default();
-        let image = Image::new("c".into(), 1, net.broker_settings().into()).unwrap();
+        let image = Image::new("c".into(), NodeId(1), net.broker_settings().into()).unwrap();
         let shown = image.broker_config;
         assert_eq!(
             ConnectionLimits::of(&shown, CLIENT),

@@ -12,6 +12,7 @@ use millrace_meta::Overrides;
 use millrace_plumbing::byte_size::ByteSize;
 use millrace_plumbing::properties;
 use millrace_rt as rt;
+use millrace_types::node_id::NodeId;
 use serde_json::json;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -83,7 +84,7 @@ pub fn run(args: Args) -> Result<(), Failure> {
         from: args.from,
         data_dir: node.first.clone(),
         more_data_dirs: node.named.clone(),
-        node_id: args.node_id,
+        node_id: NodeId(args.node_id),
         skip: args.skip,
         partial: args.partial,
         remove: args.remove,

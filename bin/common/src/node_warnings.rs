@@ -1,13 +1,14 @@
 //! The warnings in the nodes' reports, for `millrace cluster status` and the console. None of them affects a replica.
 
 use millrace_engine::api::NodeReport;
+use millrace_types::node_id::NodeId;
 use std::collections::BTreeMap;
 
 /// `source` speaks for the cluster as a whole.
 pub fn list(
     source: Option<&NodeReport>,
-    reports: &BTreeMap<i32, &NodeReport>,
-    address_of: impl Fn(i32) -> Option<String>,
+    reports: &BTreeMap<NodeId, &NodeReport>,
+    address_of: impl Fn(NodeId) -> Option<String>,
 ) -> Vec<String> {
     let mut warnings = Vec::new();
     for id in source.iter().flat_map(|report| &report.without_seeds) {
@@ -40,7 +41,7 @@ pub fn list(
 }
 
 /// Names each node whose defaults delete data that another node keeps.
-fn retention_warnings(reports: &BTreeMap<i32, &NodeReport>) -> Vec<String> {
+fn retention_warnings(reports: &BTreeMap<NodeId, &NodeReport>) -> Vec<String> {
     let nodes = || {
         reports
             .iter()

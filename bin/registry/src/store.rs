@@ -317,7 +317,7 @@ async fn append(
         .forwarding
         .append(ConditionalAppend {
             partition: at.partition,
-            sender: image.local_node(),
+            sender: image.node_id,
             log_end: at.next,
             unclean_epoch: at.unclean_epoch,
             batch,

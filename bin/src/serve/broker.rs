@@ -11,7 +11,6 @@ use crate::serve::logins;
 use crate::serve::net_limits;
 use crate::serve::tier::CLAIM_WAIT;
 use crate::serve::tls::ListenerTls;
-use millrace_base::node_id::NodeId;
 use millrace_common::config::{Config, small_journal};
 use millrace_common::dirs;
 use millrace_common::failure::Failure;
@@ -33,6 +32,7 @@ use millrace_registry::validation::Validator;
 use millrace_rt::{self as rt, ShardThreads};
 use millrace_security::mechanism::Mechanism;
 use millrace_tier::TierOptions;
+use millrace_types::node_id::NodeId;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -157,7 +157,7 @@ pub fn start(
         assert!(method.pin_for_process(), "a process starts one broker");
     }
     let monitor = Monitor::new(
-        config.node_id,
+        NodeId(config.node_id),
         config.shards,
         config.memory_bytes,
         Arc::clone(&shared),

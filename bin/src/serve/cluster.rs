@@ -1,6 +1,5 @@
 //! Finds this node's ID and peer addresses at startup, and passes them to the engine.
 
-use millrace_base::node_id::NodeId;
 use millrace_common::config::Config;
 use millrace_common::failure::Failure;
 use millrace_common::listener::Listener;
@@ -9,6 +8,7 @@ use millrace_common::units::{is_everywhere, is_loopback};
 use millrace_engine::api::{self, ClusterConfig, EngineConfig, PeerIdentity, Placement};
 use millrace_plumbing::host_port::HostPort;
 use millrace_rt::{self as rt, dns};
+use millrace_types::node_id::NodeId;
 
 /// How this node connects to others.
 pub struct Peering {

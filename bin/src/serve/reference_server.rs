@@ -7,6 +7,7 @@ use millrace_engine::api::EngineConfig;
 use millrace_meta::{Image, limits as cluster_limits};
 use millrace_net::NetConfig;
 use millrace_types::limits::OPEN_SEGMENTS_PER_SHARD_MAX;
+use millrace_types::node_id::NodeId;
 
 const KIB: u64 = 1 << 10;
 const GIB: u64 = 1 << 30;
@@ -49,7 +50,7 @@ fn overhead_leaves_room_for_a_replay_of_every_partition() {
 
 #[test]
 fn ten_million_keys_are_compacted_in_five_passes() {
-    let image = Image::new(String::new(), 1, Default::default()).unwrap();
+    let image = Image::new(String::new(), NodeId(1), Default::default()).unwrap();
     let setting = image.broker_config.log_cleaner_dedupe_buffer_size as u64;
     let map_bytes = engine()
         .for_shard(SHARDS as usize)
@@ -90,7 +91,7 @@ fn connections_sessions_and_descriptors_suffice() {
     };
     net.scale_connection_limits(engine().memory_bytes);
     net_limits::scale(&mut net, SHARDS as usize);
-    let image = Image::new(String::new(), 1, net.broker_settings().into()).unwrap();
+    let image = Image::new(String::new(), NodeId(1), net.broker_settings().into()).unwrap();
     let settings = &image.broker_config;
     assert!(
         settings

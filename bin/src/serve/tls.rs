@@ -459,6 +459,7 @@ mod tests {
     use millrace_meta::{ConfigEdit, Image};
     use millrace_net::NetConfig;
     use millrace_rt::sim::{Sim, SimConfig};
+    use millrace_types::node_id::NodeId;
 
     const DATA: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../net/tests/data/tls");
 
@@ -502,7 +503,7 @@ mod tests {
                 validators: vec![tls.validator()],
                 ..NetConfig::default()
             };
-            let image = Image::new("c".into(), 1, Arc::default()).unwrap();
+            let image = Image::new("c".into(), NodeId(1), Arc::default()).unwrap();
             sim.block_on(async move { net.validate_node_edit(&image, &edit).await })
         };
         assert_eq!(validate("ssl", "broker.p12", "changeit"), Ok(()));

@@ -4,6 +4,7 @@
 
 use millrace_meta::format::{Recovered, encode_records, recover, stored_node};
 use millrace_meta::{Command, Image, machine, snapshot};
+use millrace_types::node_id::NodeId;
 use std::sync::Arc;
 
 const PREAMBLE: usize = 16;
@@ -20,12 +21,12 @@ pub fn metadata(data: &[u8]) {
     if let Some(sealed) = sealed(data) {
         file(&sealed);
     }
-    image(data, 1);
+    image(data, NodeId(1));
     command(data);
 }
 
 fn file(data: &[u8]) {
-    let node = stored_node(data).unwrap_or(1);
+    let node = stored_node(data).unwrap_or(NodeId(1));
     let Ok(recovered) = recover(data, "metadata", node) else {
         return;
     };
@@ -48,7 +49,7 @@ fn file(data: &[u8]) {
 }
 
 /// The next batch goes where the tail is, and everything before it stays.
-fn check_appendable(data: &[u8], recovered: &Recovered, node: i32) {
+fn check_appendable(data: &[u8], recovered: &Recovered, node: NodeId) {
     let (batch, _) = recovered
         .tail
         .batch(&encode_records(&[], Some(&recovered.hard_state)));
@@ -58,7 +59,7 @@ fn check_appendable(data: &[u8], recovered: &Recovered, node: i32) {
     assert_eq!(again.tail.len, longer.len() as u64);
 }
 
-fn image(text: &[u8], node: i32) -> Option<Image> {
+fn image(text: &[u8], node: NodeId) -> Option<Image> {
     let image = snapshot::decode(text, node, Arc::default()).ok()?;
     let again = snapshot::decode(&snapshot::encode(&image), node, Arc::default());
     assert_eq!(

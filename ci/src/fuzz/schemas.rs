@@ -7,6 +7,7 @@ use millrace_meta::Image;
 use millrace_registry::codec::{Codecs, Notation};
 use millrace_registry::{Access, Request, State, handle};
 use millrace_schema::Format;
+use millrace_types::node_id::NodeId;
 use serde_json::json;
 use std::sync::Arc;
 
@@ -44,7 +45,8 @@ pub fn schemas(input: &[u8]) {
         body: content(new).to_string().into(),
         access: Access {
             image: Arc::new(
-                Image::new("fuzz".into(), 1, Arc::default()).expect("the defaults are valid"),
+                Image::new("fuzz".into(), NodeId(1), Arc::default())
+                    .expect("the defaults are valid"),
             ),
             principal: "User:ANONYMOUS".into(),
             address: [127, 0, 0, 1].into(),

@@ -16,6 +16,7 @@ use millrace_meta::FeatureLevel;
 use millrace_net::{Listeners, NetConfig, NetShared, serve};
 use millrace_rt::sim::{CrashPolicy, MachineId, Sim, SimDisk, Unsynced};
 use millrace_rt::{self as rt, Class, Joined, Listener, Mono};
+use millrace_types::node_id::NodeId;
 use std::cell::RefCell;
 use std::io;
 use std::path::PathBuf;
@@ -28,7 +29,7 @@ use std::time::Duration;
 pub const NODE: MachineId = MachineId::FIRST;
 
 /// The broker's id in its cluster of one.
-const ID: i32 = 1;
+const ID: NodeId = NodeId(1);
 
 /// Starts that may fail while faults are about, before that is a violation.
 const STARTS_MAX: u32 = 12;

@@ -4,6 +4,5 @@ pub mod capacity;
 pub mod error;
 pub mod id_text;
 pub mod injected_bug;
-pub mod node_id;
 pub mod streams_config;
 pub mod unreadable;

@@ -6,6 +6,7 @@ use crate::Numbers;
 use criterion::{BatchSize, Criterion};
 use millrace_meta::{Command, Image, Overrides, machine};
 use millrace_types::TopicId;
+use millrace_types::node_id::NodeId;
 use std::hint::black_box;
 use std::sync::Arc;
 
@@ -49,9 +50,10 @@ pub fn lookup(c: &mut Criterion) {
 
 fn image() -> Image {
     let cluster_id = TopicId::from_random(1, 1).to_string();
-    let mut image = Image::new(cluster_id, 1, Arc::default()).expect("no settings of its own");
+    let mut image =
+        Image::new(cluster_id, NodeId(1), Arc::default()).expect("no settings of its own");
     let node = Command::RegisterNode {
-        id: 1,
+        id: NodeId(1),
         host: "localhost".into(),
         port: 9092,
         rack: None,

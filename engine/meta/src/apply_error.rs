@@ -4,6 +4,7 @@ use super::config::ConfigError;
 use super::feature_level::FeatureLevel;
 use super::limits;
 use millrace_types::TopicId;
+use millrace_types::node_id::NodeId;
 
 /// Why a command was rejected. The image is unchanged.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -28,19 +29,19 @@ pub enum ApplyError {
     #[error("The group ID is empty or too long.")]
     InvalidGroup,
     #[error("Node {0} is not registered.")]
-    UnknownNode(i32),
+    UnknownNode(NodeId),
     #[error(
         "Node {0} is already running with another data directory. Stop that node, or choose another --node-id."
     )]
-    NodeRuns(i32),
+    NodeRuns(NodeId),
     #[error("Node {0} already exists. Choose another --node-id.")]
-    NodeExists(i32),
+    NodeExists(NodeId),
     #[error(
         "The data directory that node {node} last ran with holds the only in-sync replica of {partitions} partitions, such as \
          {first}. Start with that directory, choose another --node-id, or accept the data loss with --replace-lost-disk."
     )]
     OnlyCopy {
-        node: i32,
+        node: NodeId,
         partitions: usize,
         first: String,
     },
@@ -49,12 +50,12 @@ pub enum ApplyError {
          millrace that the other nodes run."
     )]
     OutdatedNode {
-        node: i32,
+        node: NodeId,
         supported: FeatureLevel,
         level: FeatureLevel,
     },
     #[error("Node {0} joined or restarted while the feature level was being raised. Try again.")]
-    MemberChanged(i32),
+    MemberChanged(NodeId),
     #[error(
         "This needs feature level {needed}, and the cluster is at level {level}. Run `millrace cluster upgrade` first."
     )]
@@ -66,9 +67,9 @@ pub enum ApplyError {
         "Node {0} was removed from the cluster, and its ID is never used again. To add this machine as a new node, start it with an \
          empty data directory and without that --node-id."
     )]
-    NodeRemoved(i32),
+    NodeRemoved(NodeId),
     #[error("Node {0} has the permit to stop.")]
-    StopPermitTaken(i32),
+    StopPermitTaken(NodeId),
     /// A cluster operation is not possible in the current state.
     #[error("{0}")]
     Operation(String),

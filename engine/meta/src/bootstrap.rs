@@ -8,7 +8,7 @@ use super::feature_level::FeatureLevel;
 use super::image::{Image, PeerInfo, QuorumMember};
 use super::member::{MetaSnapshot, initial_snapshot};
 use super::snapshot;
-use millrace_base::node_id::NodeId;
+use millrace_types::node_id::NodeId;
 use protobuf::Message as _;
 use raft::eraftpb::{HardState, Snapshot};
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use std::sync::Arc;
 /// This node, as it registers itself.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeInfo {
-    pub id: i32,
+    pub id: NodeId,
     /// The advertised address for clients.
     pub host: String,
     pub port: u16,
@@ -56,7 +56,7 @@ impl InitialMetadata {
                 members,
             } => {
                 let (metadata, hard_state) = initial_snapshot(&[node_id]);
-                let mut image = Image::new(cluster_id, node_id.0, fixed_config)?;
+                let mut image = Image::new(cluster_id, node_id, fixed_config)?;
                 image.version = metadata.index;
                 image.founders = founders;
                 image.feature_level = feature_level;
@@ -74,7 +74,7 @@ impl InitialMetadata {
                     let (file, what) = (file(), error.to_string());
                     MetaError::Damaged { file, what }
                 })?;
-                let image = snapshot::decode(&received.data, node_id.0, fixed_config);
+                let image = snapshot::decode(&received.data, node_id, fixed_config);
                 let image = image.map_err(|cause| MetaError::Snapshot {
                     file: file(),
                     cause,

@@ -16,6 +16,7 @@ use super::reassignment::{Completion, ReassignmentRequest};
 use super::tiers::TierChange;
 use super::upgrade::MemberIncarnation;
 use millrace_base::id_text;
+use millrace_types::node_id::NodeId;
 use millrace_types::{LeaderEpoch, TopicId};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -31,7 +32,7 @@ const MIRRORING: &str = "mirroring";
 pub enum Command {
     /// Registers a node's address. Idempotent.
     RegisterNode {
-        id: i32,
+        id: NodeId,
         host: String,
         port: u16,
         rack: Option<String>,
@@ -60,7 +61,7 @@ pub enum Command {
         /// Nobody chose the replication factor. From feature level 7 on.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         has_automatic_replicas: bool,
-        assignment: Vec<Vec<i32>>,
+        assignment: Vec<Vec<NodeId>>,
         overrides: Overrides,
     },
     /// Removes a topic.
@@ -73,7 +74,7 @@ pub enum Command {
         #[serde(with = "id_text")]
         id: TopicId,
         new_total: i32,
-        assignment: Vec<Vec<i32>>,
+        assignment: Vec<Vec<NodeId>>,
     },
     /// Changes the settings of a topic.
     SetTopicConfig {
@@ -82,7 +83,10 @@ pub enum Command {
         edit: ConfigEdit,
     },
     /// Changes the settings of one node, or of all (`None`).
-    SetBrokerConfig { node: Option<i32>, edit: ConfigEdit },
+    SetBrokerConfig {
+        node: Option<NodeId>,
+        edit: ConfigEdit,
+    },
     /// Changes the settings of a group, which need not exist.
     SetGroupConfig { group: String, edit: ConfigEdit },
     /// Adds, replaces and removes a user's SCRAM credentials. Removing the last one deletes the user.
@@ -104,9 +108,9 @@ pub enum Command {
         remove: Vec<Quota>,
     },
     /// Allocates the next `count` producer IDs to a node.
-    AllocateProducerIds { node: i32, count: u32 },
+    AllocateProducerIds { node: NodeId, count: u32 },
     /// Bumps the leader epoch of every partition that a node leads. Proposed at startup, to fence the node's previous incarnation.
-    BumpLeaderEpochs { node: i32 },
+    BumpLeaderEpochs { node: NodeId },
     /// Fences or unfences nodes, and changes leaders and ISRs. Changes that are based on stale state are ignored.
     ChangePartitions {
         nodes: Vec<NodeChange>,
@@ -127,7 +131,7 @@ pub enum Command {
     /// Removes a starting node from the ISRs of the partitions that were on a lost data directory, and fences the node until it
     /// registers. Rejected unless `incarnation` is the registered one. From feature level 2 on.
     LoseReplicas {
-        node: i32,
+        node: NodeId,
         incarnation: Option<u64>,
         topics: Vec<LostReplicas>,
         /// Allows the loss of a partition's only ISR member.
@@ -165,7 +169,7 @@ pub struct LostReplicas {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct NodeChange {
-    pub node: i32,
+    pub node: NodeId,
     /// The change is ignored if the node has since registered another incarnation.
     pub incarnation: u64,
     pub away: bool,
@@ -181,16 +185,16 @@ pub struct PartitionChange {
     /// The partition epoch that the change is based on.
     pub version: u32,
     /// -1 for none. A different leader starts a new leader epoch.
-    pub leader: i32,
-    pub isr: Vec<i32>,
+    pub leader: NodeId,
+    pub isr: Vec<NodeId>,
     /// Empty to keep the current replicas.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub replicas: Vec<i32>,
+    pub replicas: Vec<NodeId>,
     /// Allows a leader from outside the ISR, which may lose committed records.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub unclean: bool,
     /// The expected incarnation of each node that is elected or joins the ISR. The change is ignored if one of them has restarted.
-    pub judged: Vec<(i32, u64)>,
+    pub judged: Vec<(NodeId, u64)>,
 }
 
 /// The result of a command that was applied.

@@ -10,8 +10,8 @@ use super::image::{Image, PartitionMeta, Topic};
 use super::isr_policy::{Decider, Decision, Fault, IsrView, Member, Reach, Removals, decide};
 use super::placement;
 use millrace_base::injected_bug::InjectedBug;
-use millrace_base::node_id::NodeId;
 use millrace_types::PartitionId;
+use millrace_types::node_id::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -131,7 +131,7 @@ impl Controller {
             .statuses
             .iter()
             .filter(|(node, (incarnation, status))| {
-                let peer = image.broker(node.0).and_then(|broker| broker.peer.as_ref());
+                let peer = image.broker(**node).and_then(|broker| broker.peer.as_ref());
                 status.is_returning || peer.is_some_and(|peer| peer.incarnation != *incarnation)
             });
         returning.map(|(node, _)| *node).collect()
@@ -223,7 +223,7 @@ impl Controller {
         let mut nodes = Vec::new();
         for broker in image.brokers.iter() {
             let Some(peer) = &broker.peer else { continue };
-            let node = NodeId(broker.id);
+            let node = broker.id;
             let is_alive = self.is_alive(node, peer.incarnation, now_ms);
             if is_alive {
                 self.failed_at_ms.remove(&node);
@@ -288,7 +288,7 @@ impl Controller {
             !self.failed_at_ms.contains_key(node)
                 && last_loss.is_none_or(|loss| last_heartbeat_ms > *loss)
         };
-        let nodes = image.brokers.iter().map(|broker| NodeId(broker.id));
+        let nodes = image.brokers.iter().map(|broker| broker.id);
         nodes.filter(is_ready).collect()
     }
 }
@@ -318,12 +318,12 @@ impl PartitionScan<'_> {
         for topic in topics {
             for (id, p) in topic.partition_ids().zip(&topic.partitions) {
                 let wanted = wanted_leaders(topic, p, elects_preferred);
-                let may_change = p.leader < 0
+                let may_change = p.leader == NodeId::NONE
                     || !wanted.is_empty()
                     || self.fitness.has_faults()
                     || p.leader_node()
                         .is_some_and(|node| self.disk_full_nodes.contains(&node))
-                    || p.isr_nodes().any(|node| self.failed_nodes.contains(&node));
+                    || p.isr.iter().any(|node| self.failed_nodes.contains(node));
                 if may_change && p.replicas.len() > 1 && plan.partitions.len() < CHANGES_MAX {
                     let decision = decide(&self.view(topic, id, p), Decider::Controller { wanted });
                     self.add_to_plan(plan, topic, id, decision);
@@ -358,30 +358,39 @@ impl PartitionScan<'_> {
                     .or(fitness.fault(*node, id)),
                 is_disk_full: self.disk_full_nodes.contains(node),
                 is_behind: p
-                    .isr_nodes()
+                    .isr
+                    .iter()
+                    .copied()
                     .filter(is_reporter)
                     .filter_map(status)
                     .any(|status| status.lagging.contains(node)),
                 lacks_acknowledged: !p.is_led_by(*node)
                     && witnesses
                         .iter()
-                        .filter_map(|witness| fitness.paused.get(&NodeId(*witness)))
+                        .filter_map(|witness| fitness.paused.get(witness))
                         .any(|lacking| lacking.contains(id, *node)),
                 is_unconfirmed: !self.ready.contains(node),
                 is_verifying: self.verifying_nodes.contains(node),
                 is_outgoing: false,
                 is_stopping: status(*node).is_some_and(|status| status.is_stopping),
                 reach: Reach {
-                    replicas: p.replica_nodes().filter(follows).take(min_isr).count(),
+                    replicas: p
+                        .replicas
+                        .iter()
+                        .copied()
+                        .filter(follows)
+                        .take(min_isr)
+                        .count(),
                     can_coordinate: !topic.internal || fitness.reaches_all_leaders(*node),
                 },
                 log_end: None,
             }
         };
         let members = p
-            .replica_nodes()
-            .filter(|node| p.is_in_isr(*node))
-            .map(|node| member(&node));
+            .replicas
+            .iter()
+            .filter(|node| p.is_in_isr(**node))
+            .map(member);
         IsrView {
             leader,
             min_isr,
@@ -395,8 +404,8 @@ impl PartitionScan<'_> {
             let isr = p
                 .isr
                 .iter()
-                .filter(|node| removals.iter().all(|(removed, _)| removed.0 != **node));
-            let leader = leader.map_or(-1, |leader| leader.0);
+                .filter(|node| removals.iter().all(|(removed, _)| removed != *node));
+            let leader = leader.unwrap_or(NodeId::NONE);
             self.partition_change(topic, id.index, p, leader, isr.copied().collect())
         };
         let reasons = plan.reasons.get_or_insert_default();
@@ -413,7 +422,7 @@ impl PartitionScan<'_> {
                 if !alternatives.is_empty() {
                     let others = alternatives
                         .into_iter()
-                        .filter_map(|node| Some((node, self.image.incarnation(node.0)?)));
+                        .filter_map(|node| Some((node, self.image.incarnation(node)?)));
                     plan.alternatives.insert(id, others.collect());
                 }
                 if let Some(replaced) = p.leader_node() {
@@ -425,17 +434,11 @@ impl PartitionScan<'_> {
                     plan.handovers.push(change(Some(successor), Vec::new()));
                 }
                 if let Some(fault) = fault {
-                    *reasons
-                        .replaced
-                        .entry((NodeId(p.leader), fault))
-                        .or_default() += 1;
+                    *reasons.replaced.entry((p.leader, fault)).or_default() += 1;
                 }
             }
             Decision::AwaitLeader(fault) => {
-                *reasons
-                    .awaited
-                    .entry((NodeId(p.leader), fault))
-                    .or_default() += 1
+                *reasons.awaited.entry((p.leader, fault)).or_default() += 1
             }
             Decision::Leave { .. } => unreachable!("only a replica decides to leave"),
         }
@@ -446,8 +449,8 @@ impl PartitionScan<'_> {
         topic: &Topic,
         index: i32,
         p: &PartitionMeta,
-        leader: i32,
-        isr: Vec<i32>,
+        leader: NodeId,
+        isr: Vec<NodeId>,
     ) -> PartitionChange {
         let peer = self.image.broker(leader).and_then(|b| b.peer.as_ref());
         let elected = peer.filter(|_| leader != p.leader);
@@ -469,12 +472,12 @@ impl PartitionScan<'_> {
     /// Adds replicas to internal topics that were created before enough nodes had joined.
     fn expand_internal_topics(&self) -> Vec<PartitionChange> {
         let target_factor = self.image.usual_replicas() as usize;
-        let nodes: Vec<i32> = self.ready.iter().map(|node| node.0).collect();
+        let nodes: Vec<NodeId> = self.ready.iter().copied().collect();
         let internal = self.image.topics().filter(|topic| topic.internal);
         let changes = internal.flat_map(|topic| {
             let partitions = topic.partitions.iter().zip(0..);
-            let too_few_replicas =
-                partitions.filter(|(p, _)| p.replicas.len() < target_factor && p.leader >= 0);
+            let too_few_replicas = partitions
+                .filter(|(p, _)| p.replicas.len() < target_factor && p.leader != NodeId::NONE);
             let nodes = &nodes;
             too_few_replicas.filter_map(move |(p, index)| {
                 let replicas =
@@ -491,7 +494,7 @@ impl PartitionScan<'_> {
 }
 
 /// The nodes that should take over from a working leader, best first.
-fn wanted_leaders<'a>(topic: &Topic, p: &'a PartitionMeta, elects_preferred: bool) -> &'a [i32] {
+fn wanted_leaders<'a>(topic: &Topic, p: &'a PartitionMeta, elects_preferred: bool) -> &'a [NodeId] {
     match &p.reassignment {
         // Only a leader that stays may complete a reassignment.
         Some(reassignment) if !reassignment.to.contains(&p.leader) => {

@@ -44,6 +44,7 @@ pub fn ids_by_name(image: &Image) -> BTreeMap<&str, Vec<TopicId>> {
 mod tests {
     use super::*;
     use crate::{Command, machine, snapshot};
+    use millrace_types::node_id::NodeId;
 
     fn id(number: usize) -> TopicId {
         TopicId((number as u128 + 100).to_be_bytes())
@@ -62,7 +63,8 @@ mod tests {
     }
 
     fn after_deletions(level: FeatureLevel, count: usize) -> Image {
-        let mut image = Image::new(TopicId([1; 16]).to_string(), 1, Arc::default()).unwrap();
+        let mut image =
+            Image::new(TopicId([1; 16]).to_string(), NodeId(1), Arc::default()).unwrap();
         image.feature_level = level;
         for number in 0..count {
             create(&mut image, number);
@@ -74,7 +76,7 @@ mod tests {
     #[test]
     fn snapshot_keeps_the_latest_deletions() {
         let bytes = snapshot::encode(&after_deletions(FeatureLevel::V5, DELETED_TOPICS_MAX + 1));
-        let image = snapshot::decode(&bytes, 1, Arc::default()).unwrap();
+        let image = snapshot::decode(&bytes, NodeId(1), Arc::default()).unwrap();
         let expected: Vec<TopicId> = (1..=DELETED_TOPICS_MAX).map(id).collect();
         assert_eq!(ids_by_name(&image)["t"], expected);
     }

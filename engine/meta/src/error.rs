@@ -6,6 +6,7 @@ use super::config::ConfigError;
 use super::feature_level::FeatureLevel;
 use super::limits;
 use super::snapshot::SnapshotError;
+use millrace_types::node_id::NodeId;
 
 /// Why the metadata could not be opened or changed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -103,8 +104,8 @@ pub enum MetaError {
     )]
     WrongNode {
         file: String,
-        stored: i32,
-        given: i32,
+        stored: NodeId,
+        given: NodeId,
     },
     /// The metadata belongs to a multi-node cluster.
     #[error(

@@ -7,8 +7,8 @@
 use super::controller::SESSION_MS;
 use super::staleness::LogPosition;
 use millrace_base::injected_bug::InjectedBug;
-use millrace_base::node_id::NodeId;
 use millrace_rt::{self as rt, Mono};
+use millrace_types::node_id::NodeId;
 use std::collections::BTreeMap;
 use std::time::Duration;
 

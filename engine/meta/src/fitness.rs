@@ -4,8 +4,8 @@
 
 use super::isr_policy::Fault;
 use super::unreplicated::Unreplicated;
-use millrace_base::node_id::NodeId;
 use millrace_types::PartitionId;
+use millrace_types::node_id::NodeId;
 use millrace_types::owner::shard_of;
 use std::collections::{BTreeMap, BTreeSet};
 

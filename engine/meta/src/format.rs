@@ -16,6 +16,7 @@
 
 use super::error::MetaError;
 use super::limits;
+use millrace_types::node_id::NodeId;
 use raft::eraftpb::{ConfState, Entry, HardState, SnapshotMetadata};
 use std::ops::Range;
 
@@ -88,7 +89,7 @@ fn put_length_prefixed(out: &mut Vec<u8>, bytes: &[u8]) {
 
 /// Encodes a new file: a snapshot and an empty log.
 pub fn encode_file(
-    node_id: i32,
+    node_id: NodeId,
     log_id: u64,
     snapshot: &SnapshotMetadata,
     hard_state: &HardState,
@@ -103,7 +104,7 @@ pub fn encode_file(
     file.extend_from_slice(MAGIC);
     file.extend_from_slice(&FORMAT_VERSION.to_le_bytes());
     file.extend_from_slice(&crc32fast::hash(&file).to_le_bytes());
-    file.extend_from_slice(&node_id.to_le_bytes());
+    file.extend_from_slice(&node_id.0.to_le_bytes());
     file.extend_from_slice(&log_id.to_le_bytes());
     file.extend_from_slice(&(body.len() as u64).to_le_bytes());
     file.extend_from_slice(&crc(log_id, &[&body]).to_le_bytes());
@@ -202,16 +203,18 @@ fn batch_header(file: &[u8], at: usize, log_id: u64) -> Option<BatchHeader> {
 }
 
 /// The node ID in the header, unverified. Only [`recover`] checks the CRC.
-pub fn stored_node(file: &[u8]) -> Option<i32> {
+pub fn stored_node(file: &[u8]) -> Option<NodeId> {
     let bytes = file.get(PREAMBLE..PREAMBLE + 4)?;
-    Some(i32::from_le_bytes(bytes.try_into().expect("four bytes")))
+    Some(NodeId(i32::from_le_bytes(
+        bytes.try_into().expect("four bytes"),
+    )))
 }
 
 /// Decodes a metadata file. `name` is used in error messages.
 ///
 /// # Errors
 /// A newer format, another node's file, or corruption of acknowledged data.
-pub fn recover(file: &[u8], name: &str, node_id: i32) -> Result<Recovered, MetaError> {
+pub fn recover(file: &[u8], name: &str, node_id: NodeId) -> Result<Recovered, MetaError> {
     let corrupt = |what: String| MetaError::Damaged {
         file: name.to_string(),
         what,
@@ -239,7 +242,7 @@ pub fn recover(file: &[u8], name: &str, node_id: i32) -> Result<Recovered, MetaE
     if crc(log_id, &[&file[..HEADER - 4]]) != header_crc {
         return Err(corrupt("header checksum mismatch".to_string()));
     }
-    let stored = i32::from_le_bytes(file[PREAMBLE..PREAMBLE + 4].try_into().expect("four bytes"));
+    let stored = stored_node(file).expect("the header is complete");
     if stored != node_id {
         return Err(MetaError::WrongNode {
             file: name.to_string(),

@@ -20,6 +20,7 @@ use super::replica_history::ReplicaHistory;
 use super::schema_ids::ReservedSchemaIds;
 use super::summary::PartitionSummary;
 use super::tiers::{self, Tiers};
+use millrace_types::node_id::NodeId;
 use millrace_types::{LeaderEpoch, PartitionId, TopicId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -29,7 +30,7 @@ use std::sync::Arc;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Broker {
-    pub id: i32,
+    pub id: NodeId,
     /// The advertised address for clients.
     pub host: String,
     pub port: u16,
@@ -100,7 +101,7 @@ pub struct PeerInfo {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct QuorumMember {
-    pub node: i32,
+    pub node: NodeId,
     /// The Raft ID. A node that lost its metadata gets a new one.
     pub raft: u64,
     /// The ID of the node's data directory.
@@ -126,12 +127,12 @@ pub enum QuorumRole {
 /// A partition's leader, replicas and ISR.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PartitionMeta {
-    /// The leader's node ID, or -1.
-    pub leader: i32,
+    /// The leader's node ID, or [`NodeId::NONE`].
+    pub leader: NodeId,
     pub leader_epoch: LeaderEpoch,
-    pub replicas: Vec<i32>,
+    pub replicas: Vec<NodeId>,
     /// From feature level 1 on, empty between the loss of the last member's disk and the next election.
-    pub isr: Vec<i32>,
+    pub isr: Vec<NodeId>,
     /// The partition epoch, which grows with every change of leader, ISR or replicas.
     pub version: u32,
     /// The leader epoch of the last unclean election. That leader may lack committed records, and followers truncate to its log anyway.
@@ -141,19 +142,19 @@ pub struct PartitionMeta {
 
 impl PartitionMeta {
     /// The replicas once the reassignment in progress, if any, has completed.
-    pub fn target(&self) -> &[i32] {
+    pub fn target(&self) -> &[NodeId] {
         self.reassignment.as_ref().map_or(&self.replicas, |r| &r.to)
     }
 
     /// The replicas before the reassignment in progress, if any.
-    pub fn original(&self) -> &[i32] {
+    pub fn original(&self) -> &[NodeId] {
         self.reassignment
             .as_ref()
             .map_or(&self.replicas, |r| &r.from)
     }
 
     /// Whether `node` has its replica only through the reassignment in progress.
-    pub fn is_new_replica(&self, node: i32) -> bool {
+    pub fn is_new_replica(&self, node: NodeId) -> bool {
         self.replicas.contains(&node) && !self.original().contains(&node)
     }
 }
@@ -218,7 +219,7 @@ pub struct Image {
     /// 22 characters of base64url.
     pub cluster_id: String,
     /// The node that holds this image.
-    pub node_id: i32,
+    pub node_id: NodeId,
     /// Index of the last command applied.
     pub version: u64,
     /// Decides which commands, fields and formats the nodes may use.
@@ -238,7 +239,7 @@ pub struct Image {
     /// Dynamic settings of all nodes.
     pub cluster_config: Arc<Overrides>,
     /// Dynamic settings of individual nodes.
-    pub node_configs: Arc<BTreeMap<i32, Overrides>>,
+    pub node_configs: Arc<BTreeMap<NodeId, Overrides>>,
     pub users: Arc<Users>,
     /// Whether `--first-user` has created a superuser.
     pub has_first_user: bool,
@@ -288,7 +289,7 @@ impl Image {
     /// An invalid value in `fixed_config`.
     pub fn new(
         cluster_id: String,
-        node_id: i32,
+        node_id: NodeId,
         fixed_config: Arc<Overrides>,
     ) -> Result<Image, ConfigError> {
         let mut image = Image {
@@ -424,7 +425,7 @@ impl Image {
         nodes.clamp(1, automatic_replication::REPLICAS_MAX) as i16
     }
 
-    pub fn broker(&self, id: i32) -> Option<&Broker> {
+    pub fn broker(&self, id: NodeId) -> Option<&Broker> {
         self.brokers
             .binary_search_by_key(&id, |b| b.id)
             .ok()
@@ -432,12 +433,12 @@ impl Image {
     }
 
     /// The incarnation with which a node last registered; `None` if it has no inter-node listener.
-    pub fn incarnation(&self, id: i32) -> Option<u64> {
+    pub fn incarnation(&self, id: NodeId) -> Option<u64> {
         Some(self.broker(id)?.peer.as_ref()?.incarnation)
     }
 
     /// Whether a node is registered and not fenced.
-    pub fn is_alive(&self, id: i32) -> bool {
+    pub fn is_alive(&self, id: NodeId) -> bool {
         let broker = self.broker(id);
         broker.is_some_and(|b| b.peer.as_ref().is_none_or(|peer| !peer.away))
     }
@@ -690,7 +691,7 @@ impl Image {
     /// Replaces the settings of one node, or of all (`None`), and derives the effective settings again.
     pub(super) fn put_broker_config(
         &mut self,
-        node: Option<i32>,
+        node: Option<NodeId>,
         overrides: Overrides,
     ) -> Result<(), ConfigError> {
         let old = match node {

@@ -11,8 +11,8 @@
 //! - A leader whose process may be alive is not replaced by a member that lacks `acks=1` records, until [`PAUSE_MAX_MS`] has passed.
 
 use millrace_base::injected_bug::InjectedBug;
-use millrace_base::node_id::NodeId;
 use millrace_types::Offset;
+use millrace_types::node_id::NodeId;
 use std::cmp::Reverse;
 use std::fmt;
 
@@ -164,7 +164,7 @@ pub enum Decider<'a> {
     /// Elects leaders. Does not know the lag of a partition, and so removes only fenced members.
     Controller {
         /// The nodes to which a preferred election or a reassignment would move the leadership, best first.
-        wanted: &'a [i32],
+        wanted: &'a [NodeId],
     },
     /// Removes followers.
     Leader {
@@ -353,7 +353,7 @@ impl IsrView {
     }
 
     /// For a live leader: replaces it by a more able member, or else by a `wanted` one. The successor then shrinks the ISR.
-    fn replace(&self, leader: &Member, wanted: &[i32]) -> Decision {
+    fn replace(&self, leader: &Member, wanted: &[NodeId]) -> Decision {
         let ability = leader.ability();
         let hand_over = |successor: Option<&Member>, fault| {
             successor.map_or(Decision::Keep, |member| Decision::HandOver {
@@ -376,7 +376,7 @@ impl IsrView {
             member.accepts_writes() && member.ability() > ability && !member.is_verifying
         });
         if better.is_empty() || leader.is_unconfirmed {
-            let wanted = wanted.iter().filter_map(|node| self.member(NodeId(*node)));
+            let wanted = wanted.iter().filter_map(|node| self.member(*node));
             let able = wanted.filter(|member| member.node != leader.node && can_take_over(member));
             return hand_over(able.min_by_key(|member| member.is_verifying), None);
         }

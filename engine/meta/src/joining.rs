@@ -8,6 +8,7 @@ use super::command::Outcome;
 use super::feature_level::FeatureLevel;
 use super::image::{Image, PartitionMeta, QuorumMember, Topic};
 use super::{limits, replica_history};
+use millrace_types::node_id::NodeId;
 use millrace_types::{LeaderEpoch, PartitionId};
 use std::sync::Arc;
 
@@ -17,7 +18,7 @@ pub fn add_member(
     new: &QuorumMember,
     accept_data_loss: bool,
 ) -> Result<Outcome, ApplyError> {
-    let is_valid = new.node >= 0
+    let is_valid = new.node >= NodeId(0)
         && (1..=limits::PEER_ADDRESS_LEN_MAX).contains(&new.address.len())
         && (1..=limits::DIRECTORY_LEN_MAX).contains(&new.directory.len());
     if !is_valid {
@@ -62,7 +63,7 @@ pub fn check_node_id_unused(image: &Image, new: &QuorumMember) -> Result<(), App
 /// Removes a node from the ISRs of the partitions whose replicas it has lost.
 pub(super) fn remove_from_isrs(
     image: &mut Image,
-    node: i32,
+    node: NodeId,
     accept_data_loss: bool,
     is_lost: impl Fn(PartitionId) -> bool,
 ) -> Result<(), ApplyError> {
@@ -105,7 +106,7 @@ pub(super) fn remove_from_isrs(
     Ok(())
 }
 
-fn leave_isr(partition: &mut PartitionMeta, node: i32, level: FeatureLevel) {
+fn leave_isr(partition: &mut PartitionMeta, node: NodeId, level: FeatureLevel) {
     partition.isr.retain(|other| *other != node);
     // Applying a command cannot compare logs. An empty ISR leaves that to an unclean election.
     let awaits_election = level >= FeatureLevel::V1 && partition.replicas.len() > 1;
@@ -118,7 +119,7 @@ fn leave_isr(partition: &mut PartitionMeta, node: i32, level: FeatureLevel) {
         partition.unclean = partition.leader_epoch;
     }
     if partition.leader == node && !partition.isr.contains(&node) {
-        partition.leader = -1;
+        partition.leader = NodeId::NONE;
         partition.leader_epoch = LeaderEpoch(partition.leader_epoch.0.saturating_add(1));
     }
     partition.version = partition.version.wrapping_add(1);

@@ -11,6 +11,7 @@ use super::snapshot;
 use millrace_base::unreadable::read_file_with_bad_sector;
 use millrace_rt::{self as rt, DirectBuf, File, OpenOptions, ResourceShortage};
 use millrace_types::limits::{COMMIT_SYNCED_BYTES_MAX, IO_BYTES_MAX};
+use millrace_types::node_id::NodeId;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -105,7 +106,7 @@ impl MetaLogFile {
     }
 
     /// Reads the file. Anything after the last complete batch was never acknowledged.
-    pub async fn read(&self, node_id: i32) -> Result<(Recovered, Vec<u8>), MetaError> {
+    pub async fn read(&self, node_id: NodeId) -> Result<(Recovered, Vec<u8>), MetaError> {
         let read = read_file_with_bad_sector(&self.path, limits::FILE_BYTES_MAX).await;
         let (bytes, bad_sector) = with_path("read", &self.path, read)?;
         let recovered = format::recover(&bytes, &self.name(), node_id)?;

@@ -5,6 +5,7 @@ use super::command::{Command, LostReplicas, Outcome};
 use super::image::Image;
 use super::joining::remove_from_isrs;
 use millrace_types::PartitionId;
+use millrace_types::node_id::NodeId;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -34,7 +35,7 @@ pub fn command(
 
 pub(super) fn apply(
     image: &mut Image,
-    node: i32,
+    node: NodeId,
     incarnation: Option<u64>,
     topics: &[LostReplicas],
     accepts_data_loss: bool,

@@ -20,6 +20,7 @@ use super::reassignment;
 use super::schema_ids;
 use super::tiers;
 use super::upgrade;
+use millrace_types::node_id::NodeId;
 use millrace_types::{LeaderEpoch, PartitionId, TopicId};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -175,11 +176,11 @@ fn change_partitions(image: &mut Image, nodes: &[NodeChange], partitions: &[Part
         let Some(partition) = edits.get_mut(image, id) else {
             continue;
         };
-        let is_same_incarnation = |(node, incarnation): &(i32, u64)| {
+        let is_same_incarnation = |(node, incarnation): &(NodeId, u64)| {
             let peer = image.broker(*node).and_then(|broker| broker.peer.as_ref());
             peer.is_some_and(|peer| peer.incarnation == *incarnation)
         };
-        let isr: BTreeSet<i32> = change.isr.iter().copied().collect();
+        let isr: BTreeSet<NodeId> = change.isr.iter().copied().collect();
         let replicas = if change.replicas.is_empty() {
             partition.replicas.clone()
         } else {
@@ -191,9 +192,9 @@ fn change_partitions(image: &mut Image, nodes: &[NodeChange], partitions: &[Part
             && isr.iter().all(|node| replicas.contains(node))
             && placement::check_assignment(image, std::slice::from_ref(&replicas), replicas.len())
                 .is_ok()
-            && (change.leader == -1 || isr.contains(&change.leader));
+            && (change.leader == NodeId::NONE || isr.contains(&change.leader));
         let is_current_epoch = change.version == partition.version;
-        let elects_no_leader = change.leader == -1 || change.leader == partition.leader;
+        let elects_no_leader = change.leader == NodeId::NONE || change.leader == partition.leader;
         let is_clean = elects_no_leader || partition.isr.contains(&change.leader);
         if !is_current_epoch
             || !is_valid
@@ -274,7 +275,7 @@ fn find_topic(image: &Image, id: TopicId) -> Result<Arc<Topic>, ApplyError> {
         .ok_or(ApplyError::UnknownTopic(id))
 }
 
-fn require_node(image: &Image, id: i32) -> Result<(), ApplyError> {
+fn require_node(image: &Image, id: NodeId) -> Result<(), ApplyError> {
     image
         .broker(id)
         .map(|_| ())
@@ -295,7 +296,7 @@ fn check_config_bytes(image: &Image, old: usize, new: usize) -> Result<(), Apply
 
 fn register(image: &mut Image, broker: Broker) -> Result<Outcome, ApplyError> {
     let reject = |why: &str| Err(ApplyError::InvalidRegistration(why.to_string()));
-    if broker.id < 0 {
+    if broker.id < NodeId(0) {
         return reject("the node ID is negative");
     }
     if broker.host.is_empty() || broker.host.len() > limits::HOST_LEN_MAX {
@@ -367,7 +368,7 @@ fn create_topic(
     name: &str,
     internal: bool,
     has_automatic_replicas: bool,
-    replicas: Vec<Vec<i32>>,
+    replicas: Vec<Vec<NodeId>>,
     edit: &ConfigEdit,
 ) -> Result<Outcome, ApplyError> {
     if id.is_nil() || image.topic_by_id(id).is_some() {
@@ -400,7 +401,7 @@ fn create_topic(
     Ok(Outcome::Topic(topic))
 }
 
-fn new_partition(replicas: Vec<i32>) -> PartitionMeta {
+fn new_partition(replicas: Vec<NodeId>) -> PartitionMeta {
     let leader = replicas[0];
     PartitionMeta {
         unclean: LeaderEpoch::NONE,
@@ -434,12 +435,12 @@ fn check_partition_count(image: &Image, old: usize, new: usize) -> Result<(), Ap
 struct PartitionSpec<'a> {
     total: i32,
     replication_factor: i16,
-    assignment: &'a [Vec<i32>],
+    assignment: &'a [Vec<NodeId>],
 }
 
 impl PartitionSpec<'_> {
     /// The replicas of every partition.
-    fn replicas_of_new_topic(&self, image: &Image) -> Result<Vec<Vec<i32>>, ApplyError> {
+    fn replicas_of_new_topic(&self, image: &Image) -> Result<Vec<Vec<NodeId>>, ApplyError> {
         if self.assignment.is_empty() {
             if self.total < 1 {
                 return Err(ApplyError::InvalidPartitions(
@@ -479,7 +480,7 @@ fn add_partitions(
     image: &mut Image,
     id: TopicId,
     new_total: i32,
-    assignment: &[Vec<i32>],
+    assignment: &[Vec<NodeId>],
 ) -> Result<Outcome, ApplyError> {
     let topic = find_topic(image, id)?;
     mirrors::check_local(image, id, "its partition count")
@@ -523,7 +524,7 @@ fn add_partitions(
 
 fn set_broker_config(
     image: &mut Image,
-    node: Option<i32>,
+    node: Option<NodeId>,
     edit: &ConfigEdit,
 ) -> Result<Outcome, ApplyError> {
     let none = super::Overrides::new();
@@ -593,7 +594,11 @@ fn set_group_config(
     Ok(Outcome::Done)
 }
 
-fn allocate_producer_ids(image: &mut Image, node: i32, count: u32) -> Result<Outcome, ApplyError> {
+fn allocate_producer_ids(
+    image: &mut Image,
+    node: NodeId,
+    count: u32,
+) -> Result<Outcome, ApplyError> {
     require_node(image, node)?;
     if !(1..=limits::PRODUCER_ID_BLOCK_MAX).contains(&count) {
         return Err(ApplyError::InvalidProducerIdCount);
@@ -606,7 +611,7 @@ fn allocate_producer_ids(image: &mut Image, node: i32, count: u32) -> Result<Out
     Ok(Outcome::ProducerIds { first, count })
 }
 
-fn bump_leader_epochs(image: &mut Image, node: i32) {
+fn bump_leader_epochs(image: &mut Image, node: NodeId) {
     let leads = |topic: &&Arc<Topic>| topic.partitions.iter().any(|p| p.leader == node);
     let topics: Vec<Arc<Topic>> = image.topics().filter(leads).cloned().collect();
     for topic in topics {

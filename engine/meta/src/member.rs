@@ -14,8 +14,8 @@ use super::quorum_plan::{self, QuorumStep};
 use super::store::{AppliedState, RaftStore};
 use super::voters::{self, node_of, raft_id};
 use super::{Overrides, machine, raft_logger, restore, snapshot};
-use millrace_base::node_id::NodeId;
 use millrace_rt as rt;
+use millrace_types::node_id::NodeId;
 use protobuf::Message as _;
 use raft::eraftpb::{
     ConfChange, ConfChangeV2, Entry, EntryType, HardState, Message, MessageType, Snapshot,
@@ -121,7 +121,7 @@ impl RaftMember {
         name: &str,
     ) -> Result<RaftMember, MetaError> {
         let image =
-            snapshot::decode(image_text, node_id.0, fixed_config.clone()).map_err(|cause| {
+            snapshot::decode(image_text, node_id, fixed_config.clone()).map_err(|cause| {
                 MetaError::Snapshot {
                     file: name.to_string(),
                     cause,
@@ -672,7 +672,7 @@ impl RaftMember {
         let members = &self.raw.store().applied().members;
         match command {
             Command::Operate(Operation::RemoveNode { node })
-                if voters::has_vote(members, NodeId(*node)) =>
+                if voters::has_vote(members, *node) =>
             {
                 Err(ApplyError::Operation(format!(
                     "Node {node} is still a voter."

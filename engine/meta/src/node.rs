@@ -16,9 +16,9 @@ use super::staleness::{self, LogPosition, Staleness};
 use super::store::AppliedState;
 use super::{restore, upgrade, voters};
 use futures_lite::future::BoxedLocal;
-use millrace_base::node_id::NodeId;
 use millrace_rt::{self as rt, Mono, ResourceShortage};
 use millrace_types::TopicId;
+use millrace_types::node_id::NodeId;
 use protobuf::Message as _;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -457,7 +457,7 @@ pub async fn open(
     node: NodeInfo,
     options: MetaOptions,
 ) -> Result<MetaHandle, MetaError> {
-    let handle = start(data_dir, NodeId(node.id), options, None, None).await?;
+    let handle = start(data_dir, node.id, options, None, None).await?;
     // The driver's first write has both commands, together with the election.
     if let Err(error) = handle.register(node).await {
         // Report the first failure, not its consequences.
@@ -585,7 +585,7 @@ async fn recover(
     fixed_config: Arc<Overrides>,
     version_min: u64,
 ) -> Result<RaftMember, MetaError> {
-    let (recovered, bytes) = file.read(node_id.0).await?;
+    let (recovered, bytes) = file.read(node_id).await?;
     let (name, jitter) = (file.name(), rt::random_u64());
     let last = recovered.entries.last();
     let version = last.map_or(recovered.snapshot.index, |entry| entry.index);

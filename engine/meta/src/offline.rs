@@ -5,8 +5,8 @@ use super::config::Overrides;
 use super::error::MetaError;
 use super::image::Image;
 use super::{format, limits, machine, snapshot};
-use millrace_base::node_id::NodeId;
 use millrace_base::unreadable::{read_file, read_file_with_bad_sector};
+use millrace_types::node_id::NodeId;
 use raft::eraftpb::EntryType;
 use std::io;
 use std::path::Path;
@@ -15,7 +15,7 @@ use std::sync::Arc;
 /// The metadata after every entry in the file. In a cluster the last ones may be uncommitted, and a leader may overwrite them.
 #[derive(Debug)]
 pub struct OfflineMetadata {
-    pub node_id: i32,
+    pub node_id: NodeId,
     pub image: Image,
     /// The Raft term of the last entry. Of two files, the one with the higher term is newer, and then the one with the higher version.
     pub term: u64,
@@ -53,7 +53,7 @@ pub async fn read(data_dir: &Path) -> Result<Option<OfflineMetadata>, MetaError>
 pub async fn stored_node(data_dir: &Path) -> io::Result<Option<NodeId>> {
     let file = data_dir.join("meta").join("metadata");
     match read_file(&file, limits::FILE_BYTES_MAX).await {
-        Ok(bytes) => Ok(format::stored_node(&bytes).map(NodeId)),
+        Ok(bytes) => Ok(format::stored_node(&bytes)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(error),
     }
@@ -62,7 +62,7 @@ pub async fn stored_node(data_dir: &Path) -> io::Result<Option<NodeId>> {
 fn decode(bytes: &[u8], file: &Path) -> Result<OfflineMetadata, MetaError> {
     let name = file.display().to_string();
     // If the header is too short to hold a node ID, `recover` reports it.
-    let node_id = format::stored_node(bytes).unwrap_or(0);
+    let node_id = format::stored_node(bytes).unwrap_or(NodeId(0));
     let recovered = format::recover(bytes, &name, node_id)?;
     let text = &bytes[recovered.image.clone()];
     let mut image =

@@ -9,6 +9,7 @@ use super::config::Overrides;
 use super::feature_level::FeatureLevel;
 use super::image::{Broker, Image};
 use super::{limits, replica_history};
+use millrace_types::node_id::NodeId;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,7 +23,7 @@ pub struct Departure {
     /// The node leaves the cluster once it has no replicas. Otherwise it is only drained.
     pub removes: bool,
     /// The node that gets the replicas.
-    pub successor: Option<i32>,
+    pub successor: Option<NodeId>,
     /// A replica for which no other node is left may be dropped, which lowers the replication factor.
     pub allows_fewer_replicas: bool,
 }
@@ -39,7 +40,7 @@ impl Departure {
     }
 
     /// The command that cancels this departure of `node`, quoted.
-    pub fn cancel_command(&self, node: i32) -> String {
+    pub fn cancel_command(&self, node: NodeId) -> String {
         match self.successor {
             Some(_) => format!("`millrace cluster replace {node} --cancel`"),
             None if self.removes => format!("`millrace cluster remove {node} --cancel`"),
@@ -83,7 +84,7 @@ impl Default for BalancerSettings {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct StopPermit {
-    pub node: i32,
+    pub node: NodeId,
     /// The incarnation that may stop.
     pub incarnation: u64,
     /// The metadata version before the grant, which tells a renewed permit from the earlier one.
@@ -97,16 +98,16 @@ pub struct QuorumRecovery {
     /// The number of recoveries in the upper 32 bits, and a random number in the lower ones.
     pub id: u64,
     /// Nodes that have not registered since. Their partitions have no leader, because these nodes may have the longest logs.
-    pub awaited: BTreeSet<i32>,
+    pub awaited: BTreeSet<NodeId>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Operations {
-    pub departures: BTreeMap<i32, Departure>,
+    pub departures: BTreeMap<NodeId, Departure>,
     /// The IDs of removed nodes, which are never used again.
-    pub removed: BTreeSet<i32>,
-    pub outages: BTreeMap<i32, Outage>,
+    pub removed: BTreeSet<NodeId>,
+    pub outages: BTreeMap<NodeId, Outage>,
     pub balancer: BalancerSettings,
     /// While a rebalance is due: the metadata version before its latest cause.
     pub rebalance: Option<u64>,
@@ -120,16 +121,16 @@ impl Operations {
         *self == Operations::default()
     }
 
-    pub fn is_departing(&self, node: i32) -> bool {
+    pub fn is_departing(&self, node: NodeId) -> bool {
         self.departures.contains_key(&node)
     }
 
     /// Whether a node is being removed from the cluster, or has been.
-    pub fn is_leaving(&self, node: i32) -> bool {
+    pub fn is_leaving(&self, node: NodeId) -> bool {
         self.departures.get(&node).is_some_and(|d| d.removes) || self.removed.contains(&node)
     }
 
-    pub fn is_lost(&self, node: i32) -> bool {
+    pub fn is_lost(&self, node: NodeId) -> bool {
         self.outages.get(&node).is_some_and(|outage| outage.is_lost)
     }
 
@@ -138,7 +139,7 @@ impl Operations {
         self.recovery.as_ref().map_or(0, |recovery| recovery.id)
     }
 
-    pub fn is_awaited(&self, node: i32) -> bool {
+    pub fn is_awaited(&self, node: NodeId) -> bool {
         let recovery = self.recovery.as_ref();
         recovery.is_some_and(|recovery| recovery.awaited.contains(&node))
     }
@@ -149,7 +150,7 @@ impl Operations {
             && self.removed.len() <= limits::REMOVED_NODES_MAX
     }
 
-    fn stop_awaiting(&mut self, node: i32) {
+    fn stop_awaiting(&mut self, node: NodeId) {
         if let Some(recovery) = &mut self.recovery {
             recovery.awaited.remove(&node);
         }
@@ -162,21 +163,21 @@ impl Operations {
 pub enum Operation {
     /// Starts, changes or (with `None`) cancels a node's departure.
     SetDeparture {
-        node: i32,
+        node: NodeId,
         departure: Option<Departure>,
     },
     /// Forgets a departing node. Rejected while the node has a replica or a vote.
     RemoveNode {
-        node: i32,
+        node: NodeId,
     },
     /// Ignored unless the node is fenced.
     SetOutage {
-        node: i32,
+        node: NodeId,
         outage: Outage,
     },
     /// Ignored while the node is fenced.
     EndOutage {
-        node: i32,
+        node: NodeId,
     },
     SetBalancer(BalancerSettings),
     StartRebalance,
@@ -186,7 +187,7 @@ pub enum Operation {
     },
     /// Rejected while another node has the permit.
     GrantStop {
-        node: i32,
+        node: NodeId,
     },
     /// Ignored unless this is the current permit.
     ReleaseStop(StopPermit),
@@ -237,13 +238,13 @@ pub(super) fn apply(image: &mut Image, operation: &Operation) -> Result<Outcome,
     Ok(Outcome::Done)
 }
 
-fn require_member(image: &Image, node: i32) -> Result<(), ApplyError> {
+fn require_member(image: &Image, node: NodeId) -> Result<(), ApplyError> {
     check_not_removed(image, node)?;
     let is_known = image.broker(node).is_some() || image.members.iter().any(|m| m.node == node);
     is_known.then_some(()).ok_or(ApplyError::UnknownNode(node))
 }
 
-pub(super) fn check_not_removed(image: &Image, node: i32) -> Result<(), ApplyError> {
+pub(super) fn check_not_removed(image: &Image, node: NodeId) -> Result<(), ApplyError> {
     if image.operations.removed.contains(&node) {
         return Err(ApplyError::NodeRemoved(node));
     }
@@ -254,7 +255,7 @@ pub(super) fn check_not_removed(image: &Image, node: i32) -> Result<(), ApplyErr
 fn set_departure(
     image: &Image,
     state: &mut Operations,
-    node: i32,
+    node: NodeId,
     departure: Option<Departure>,
 ) -> Result<bool, ApplyError> {
     let Some(departure) = departure else {
@@ -271,7 +272,11 @@ fn set_departure(
 
 /// Returns whether a rebalance is due: a successor has got the node's replicas on top of its own share, or rack repairs have waited for
 /// this node.
-fn remove_node(image: &mut Image, state: &mut Operations, node: i32) -> Result<bool, ApplyError> {
+fn remove_node(
+    image: &mut Image,
+    state: &mut Operations,
+    node: NodeId,
+) -> Result<bool, ApplyError> {
     require_member(image, node)?;
     let replicas = image.summary().load(node).replicas;
     let departure = state.departures.remove(&node).filter(|d| d.removes);
@@ -303,7 +308,7 @@ fn remove_node(image: &mut Image, state: &mut Operations, node: i32) -> Result<b
     Ok(departure.successor.is_some() || completes_racks)
 }
 
-fn grant_stop(image: &Image, state: &mut Operations, node: i32) -> Result<(), ApplyError> {
+fn grant_stop(image: &Image, state: &mut Operations, node: NodeId) -> Result<(), ApplyError> {
     require_member(image, node)?;
     if let Some(other) = state.stop_permit.filter(|permit| permit.node != node) {
         return Err(ApplyError::StopPermitTaken(other.node));

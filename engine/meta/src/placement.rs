@@ -6,6 +6,7 @@
 use super::apply_error::ApplyError;
 use super::image::Image;
 use super::limits;
+use millrace_types::node_id::NodeId;
 use std::collections::BTreeSet;
 
 /// Assigns `factor` replicas to each of `count` new partitions, the lowest of which has the index `first`.
@@ -17,7 +18,7 @@ pub(super) fn place(
     first: usize,
     count: usize,
     factor: usize,
-) -> Result<Vec<Vec<i32>>, ApplyError> {
+) -> Result<Vec<Vec<NodeId>>, ApplyError> {
     let departures = &image.operations.departures;
     let nodes = image.brokers.iter();
     let nodes: Vec<_> = nodes.filter(|b| !departures.contains_key(&b.id)).collect();
@@ -46,11 +47,11 @@ pub(super) fn place(
 ///
 /// Existing replicas keep their order, and with it the preferred leader. Each partition starts at a different candidate.
 pub(super) fn add_replicas(
-    replicas: &[i32],
+    replicas: &[NodeId],
     index: usize,
     factor: usize,
-    candidates: &[i32],
-) -> Vec<i32> {
+    candidates: &[NodeId],
+) -> Vec<NodeId> {
     let rotated = candidates.iter().cycle().skip(index).take(candidates.len());
     let added = rotated.filter(|node| !replicas.contains(node));
     let missing = factor.saturating_sub(replicas.len());
@@ -62,7 +63,7 @@ pub(super) fn add_replicas(
 }
 
 /// Checks that none of the nodes that would get a new replica is departing.
-pub(super) fn check_not_departing(image: &Image, nodes: &[i32]) -> Result<(), ApplyError> {
+pub(super) fn check_not_departing(image: &Image, nodes: &[NodeId]) -> Result<(), ApplyError> {
     match nodes
         .iter()
         .find(|node| image.operations.is_departing(**node))
@@ -78,7 +79,7 @@ pub(super) fn check_not_departing(image: &Image, nodes: &[i32]) -> Result<(), Ap
 /// Checks that each partition of a manual assignment has `factor` distinct, registered nodes.
 pub(super) fn check_assignment(
     image: &Image,
-    assignment: &[Vec<i32>],
+    assignment: &[Vec<NodeId>],
     factor: usize,
 ) -> Result<(), ApplyError> {
     let reject = |why: String| Err(ApplyError::InvalidAssignment(why));
@@ -121,6 +122,7 @@ mod tests {
     use super::*;
     use crate::machine::apply;
     use crate::tests::{empty_image, register, topic_id};
+    use crate::tests::{nodes, numbers};
     use crate::{Command, Overrides, PeerInfo};
     use std::sync::Arc;
 
@@ -158,13 +160,13 @@ mod tests {
     fn commands_without_an_assignment_keep_their_placement() {
         let mut image = cluster(&[7, 2, 9, 5]);
         for broker in Arc::make_mut(&mut image.brokers) {
-            broker.rack = Some(if broker.id < 7 { "a" } else { "b" }.to_string());
+            broker.rack = Some(if broker.id < NodeId(7) { "a" } else { "b" }.to_string());
             broker.peer = Some(PeerInfo {
                 address: format!("host{}:9191", broker.id),
                 shards: 1,
                 incarnation: 1,
                 listeners: Default::default(),
-                away: broker.id == 5,
+                away: broker.id == NodeId(5),
                 metadata_version: None,
                 has_seeds: None,
                 core_ports: Vec::new(),
@@ -173,7 +175,7 @@ mod tests {
         let mut check = |command: Command, topic: u64, expected: &[&[i32]]| {
             apply(&mut image, &command).unwrap();
             let partitions = &image.topic_by_id(topic_id(topic)).unwrap().partitions;
-            let replicas: Vec<&[i32]> = partitions.iter().map(|p| &p.replicas[..]).collect();
+            let replicas = Vec::from_iter(partitions.iter().map(|p| numbers(&p.replicas)));
             assert_eq!(replicas, expected, "{command:?}");
         };
         check(create(1, 3, 2), 1, &[&[2, 5], &[5, 7], &[7, 9]]);
@@ -198,22 +200,33 @@ mod tests {
 
     #[test]
     fn widening_keeps_existing_replicas_and_spreads_new_ones() {
-        let widened = |index| add_replicas(&[2], index, 3, &[1, 2, 3, 4]);
+        let widened = |index| add_replicas(&[NodeId(2)], index, 3, &nodes(&[1, 2, 3, 4]));
         let expected = [[2, 1, 3], [2, 3, 4], [2, 3, 4], [2, 4, 1], [2, 1, 3]];
-        assert_eq!([0, 1, 2, 3, 4].map(widened), expected);
+        assert_eq!(
+            [0, 1, 2, 3, 4].map(|index| numbers(&widened(index))),
+            expected
+        );
     }
 
     #[test]
     fn widening_stops_at_the_factor_or_the_last_candidate() {
-        assert_eq!(add_replicas(&[2], 5, 3, &[1, 2]), [2, 1]);
-        assert_eq!(add_replicas(&[2], 5, 3, &[]), [2]);
-        assert_eq!(add_replicas(&[3, 2], 0, 1, &[1, 2, 3]), [3, 2]);
+        assert_eq!(
+            add_replicas(&[NodeId(2)], 5, 3, &nodes(&[1, 2])),
+            [NodeId(2), NodeId(1)]
+        );
+        assert_eq!(add_replicas(&[NodeId(2)], 5, 3, &[]), [NodeId(2)]);
+        assert_eq!(
+            add_replicas(&nodes(&[3, 2]), 0, 1, &nodes(&[1, 2, 3])),
+            [NodeId(3), NodeId(2)]
+        );
     }
 
     #[test]
     fn manual_assignment_needs_distinct_registered_nodes() {
         let image = cluster(&[1, 2, 3]);
-        let check = |second: &[i32]| check_assignment(&image, &[vec![1, 2], second.to_vec()], 2);
+        let check = |second: &[i32]| {
+            check_assignment(&image, &[vec![NodeId(1), NodeId(2)], nodes(second)], 2)
+        };
         check(&[3, 1]).unwrap();
         for (replicas, reason) in [
             (&[][..], "empty replica list"),

@@ -33,7 +33,7 @@ pub(super) fn next_step(
     if !removed.is_empty() {
         return Some(QuorumStep::Change(joint_change(&[], &[], &removed)));
     }
-    let stays = |id: &u64| !operations.is_leaving(node_of(*id).0);
+    let stays = |id: &u64| !operations.is_leaving(node_of(*id));
     let staying = ConfState {
         voters: select(&members.voters, &stays),
         learners: select(&members.learners, &stays),
@@ -41,15 +41,15 @@ pub(super) fn next_step(
     };
     let mut candidates = select(&staying.learners, &|id| ready.contains(id));
     // The quorum survives the loss of a rack only if its voters are spread over racks.
-    let rack = |id: &u64| image.broker(node_of(*id).0)?.rack.as_deref();
-    let running = select(&staying.voters, &|id| !operations.is_lost(node_of(*id).0));
+    let rack = |id: &u64| image.broker(node_of(*id))?.rack.as_deref();
+    let running = select(&staying.voters, &|id| !operations.is_lost(node_of(*id)));
     candidates.sort_by_key(|id| {
         rack(id).is_some() && running.iter().any(|voter| rack(voter) == rack(id))
     });
     if staying.voters.len() < members.voters.len() {
         return replace_leaving(image, members, &staying, leader, (ready, &candidates));
     }
-    let is_lost = |id: &&u64| operations.is_lost(node_of(**id).0) && !ready.contains(id);
+    let is_lost = |id: &&u64| operations.is_lost(node_of(**id)) && !ready.contains(id);
     if let (Some(lost), Some(new)) = (members.voters.iter().find(is_lost), candidates.first()) {
         return Some(QuorumStep::Change(joint_change(&[*new], &[*lost], &[])));
     }
@@ -68,7 +68,7 @@ fn spread_over_racks(
     if image.feature_level < FeatureLevel::V3 || !voters.iter().all(|id| ready.contains(id)) {
         return None;
     }
-    let rack = |id: &u64| image.broker(node_of(*id).0)?.rack.as_deref();
+    let rack = |id: &u64| image.broker(node_of(*id))?.rack.as_deref();
     let racks: Vec<&str> = voters.iter().map(rack).collect::<Option<_>>()?;
     let voters_with =
         |id: &u64| rack(id).map(|own| racks.iter().filter(|rack| **rack == own).count());
@@ -91,9 +91,8 @@ fn replace_leaving(
         staying.voters.len() + staying.learners.len(),
         image.founders,
     );
-    let has_replicas = |id: &u64| {
-        !staying.voters.contains(id) && image.summary().load(node_of(*id).0).replicas > 0
-    };
+    let has_replicas =
+        |id: &u64| !staying.voters.contains(id) && image.summary().load(node_of(*id)).replicas > 0;
     // A quorum that has to shrink keeps its fault tolerance for as long as the drain takes.
     if count < members.voters.len() && members.voters.iter().any(has_replicas) {
         return None;

@@ -11,9 +11,9 @@ use super::member::MetaSnapshot;
 use super::offline::OfflineMetadata;
 use super::operations::QuorumRecovery;
 use super::voters::raft_id;
-use millrace_base::node_id::NodeId;
 use millrace_rt as rt;
 use millrace_types::LeaderEpoch;
+use millrace_types::node_id::NodeId;
 use raft::eraftpb::{HardState, SnapshotMetadata};
 use std::path::Path;
 use std::sync::Arc;
@@ -31,7 +31,7 @@ pub(super) const SCHEMA_ID_GAP: i32 = 1_000_000;
 pub async fn recover(data_dir: &Path, stored: &OfflineMetadata) -> Result<Arc<Image>, MetaError> {
     let mut image = stored.image.clone();
     let own = image.members.iter().find(|m| m.node == stored.node_id);
-    let raft = own.map_or(raft_id(NodeId(stored.node_id)), |member| member.raft);
+    let raft = own.map_or(raft_id(stored.node_id), |member| member.raft);
     image.version += VERSION_GAP;
     image.feature_level = image.feature_level.max(FeatureLevel::V3);
     reset_nodes(&mut image, rt::random_u64());
@@ -92,7 +92,7 @@ pub(super) fn reset_partitions(image: &mut Image) {
     for topic in topics {
         let mut topic = Topic::clone(&topic);
         for partition in &mut topic.partitions {
-            partition.leader = -1;
+            partition.leader = NodeId::NONE;
             partition.isr.clear();
             partition.leader_epoch =
                 LeaderEpoch(partition.leader_epoch.0.saturating_add(LEADER_EPOCH_GAP));

@@ -10,6 +10,7 @@ use super::feature_level::FeatureLevel;
 use super::image::{Image, PartitionMeta, Topic};
 use super::{limits, placement, replica_history};
 use millrace_base::id_text;
+use millrace_types::node_id::NodeId;
 use millrace_types::{LeaderEpoch, PartitionId, TopicId};
 use serde::{Deserialize, Serialize};
 
@@ -17,25 +18,25 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Reassignment {
     /// The replicas before the first request, to which a cancellation returns.
-    pub from: Vec<i32>,
-    pub to: Vec<i32>,
+    pub from: Vec<NodeId>,
+    pub to: Vec<NodeId>,
 }
 
 impl Reassignment {
     /// The replicas that are being added.
-    pub fn adding(&self) -> impl Iterator<Item = i32> + '_ {
+    pub fn adding(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.to.iter().copied().filter(|n| !self.from.contains(n))
     }
 
     /// The number of target replicas that have to be in sync: the completion must neither reduce the redundancy nor block `acks=all`.
-    pub fn required_in_sync(&self, topic: &Topic, isr: &[i32]) -> usize {
+    pub fn required_in_sync(&self, topic: &Topic, isr: &[NodeId]) -> usize {
         let min_isr = topic.config.min_isr(self.to.len());
         let in_sync_before = self.from.iter().filter(|n| isr.contains(n)).count();
         min_isr.max(in_sync_before).min(self.to.len())
     }
 
     /// Whether the reassignment may complete with these target replicas in sync.
-    pub fn is_satisfied(&self, topic: &Topic, isr: &[i32], in_sync: &[i32]) -> bool {
+    pub fn is_satisfied(&self, topic: &Topic, isr: &[NodeId], in_sync: &[NodeId]) -> bool {
         in_sync.len() >= self.required_in_sync(topic, isr)
             && self.adding().all(|node| in_sync.contains(&node))
     }
@@ -49,7 +50,7 @@ pub struct ReassignmentRequest {
     pub topic: TopicId,
     pub index: i32,
     /// The preferred leader first. `None` cancels the reassignment in progress.
-    pub replicas: Option<Vec<i32>>,
+    pub replicas: Option<Vec<NodeId>>,
     /// The partition epoch that a planned request is based on, so that it never overrides an operator's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<u32>,
@@ -65,16 +66,16 @@ pub struct Completion {
     /// The partition epoch that the proposal is based on.
     pub version: u32,
     /// The target replicas that the leader has found in sync, with their incarnations. The proposal is ignored if one has restarted.
-    pub in_sync: Vec<(i32, u64)>,
+    pub in_sync: Vec<(NodeId, u64)>,
 }
 
 /// Checks that a partition can be reassigned to `to`.
 ///
 /// # Errors
 /// [`ApplyError::InvalidAssignment`], with Kafka's text where Kafka has one.
-pub fn check(image: &Image, partition: &PartitionMeta, to: &[i32]) -> Result<(), ApplyError> {
+pub fn check(image: &Image, partition: &PartitionMeta, to: &[NodeId]) -> Result<(), ApplyError> {
     placement::check_assignment(image, &[to.to_vec()], to.len())?;
-    let added: Vec<i32> = to
+    let added: Vec<NodeId> = to
         .iter()
         .copied()
         .filter(|node| !partition.replicas.contains(node))
@@ -120,7 +121,7 @@ pub(super) fn start(
     Ok(Outcome::Done)
 }
 
-fn retarget(partition: &mut PartitionMeta, to: Vec<i32>) {
+fn retarget(partition: &mut PartitionMeta, to: Vec<NodeId>) {
     let earlier = partition.reassignment.take();
     let from = earlier.map_or_else(|| partition.replicas.clone(), |earlier| earlier.from);
     let removed = partition.replicas.iter().filter(|node| !to.contains(node));
@@ -146,7 +147,7 @@ pub(super) fn complete(
         };
         let is_same_epoch = completion.version == partition.version;
         let is_same_incarnation =
-            |(node, incarnation): &(i32, u64)| image.incarnation(*node) == Some(*incarnation);
+            |(node, incarnation): &(NodeId, u64)| image.incarnation(*node) == Some(*incarnation);
         if is_same_epoch && completion.in_sync.iter().all(is_same_incarnation) {
             finish(partition);
         }

@@ -3,6 +3,7 @@
 use super::feature_level::FeatureLevel;
 use super::image::{Image, PartitionMeta, Topic};
 use super::operations::Operations;
+use millrace_types::node_id::NodeId;
 use millrace_types::{PartitionId, TopicId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,10 +14,10 @@ use std::sync::Arc;
 pub(super) struct PartitionHistory {
     /// The nodes that have lost the replica's disk, and have not been in the ISR since.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
-    pub emptied: BTreeSet<i32>,
+    pub emptied: BTreeSet<NodeId>,
     /// The lost nodes whose replicas were rebuilt elsewhere, by their positions among the target replicas.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub displaced: BTreeMap<usize, i32>,
+    pub displaced: BTreeMap<usize, NodeId>,
 }
 
 impl PartitionHistory {
@@ -73,7 +74,7 @@ impl ReplicaHistory {
     }
 
     /// The displaced replicas, each as its partition, position and node.
-    pub fn displaced(&self) -> impl Iterator<Item = (PartitionId, usize, i32)> + '_ {
+    pub fn displaced(&self) -> impl Iterator<Item = (PartitionId, usize, NodeId)> + '_ {
         self.topics.iter().flat_map(|(topic, history)| {
             history.iter().flat_map(|(index, entry)| {
                 let id = PartitionId::new(*topic, *index);
@@ -93,7 +94,11 @@ impl ReplicaHistory {
 }
 
 /// Records that a node starts these replicas empty. It must have left their ISRs.
-pub(super) fn record_emptied(image: &mut Image, node: i32, is_lost: impl Fn(PartitionId) -> bool) {
+pub(super) fn record_emptied(
+    image: &mut Image,
+    node: NodeId,
+    is_lost: impl Fn(PartitionId) -> bool,
+) {
     if image.feature_level < FeatureLevel::V5 {
         return;
     }
@@ -112,8 +117,8 @@ pub(super) fn record_emptied(image: &mut Image, node: i32, is_lost: impl Fn(Part
 pub(super) fn record_reassignment(
     image: &mut Image,
     id: PartitionId,
-    from: &[i32],
-    to: &[i32],
+    from: &[NodeId],
+    to: &[NodeId],
     is_planned: bool,
 ) {
     let (operations, history) = (&image.operations, &mut image.replica_history);
@@ -130,7 +135,7 @@ pub(super) fn record_reassignment(
 
 /// Limits the rebalance for a lost node's return to giving back its replicas, unless a full one is due anyway. Otherwise an outage
 /// would move unrelated replicas, and backups that are taken in turn could all miss one.
-pub(super) fn on_lost_node_return(image: &mut Image, node: i32) {
+pub(super) fn on_lost_node_return(image: &mut Image, node: NodeId) {
     let had_share = image.summary().load(node).replicas > 0
         || image
             .replica_history

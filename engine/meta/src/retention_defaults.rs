@@ -144,6 +144,7 @@ impl RetentionDefaults {
 mod tests {
     use super::*;
     use millrace_types::TopicId;
+    use millrace_types::node_id::NodeId;
 
     fn settings(pairs: &[(&str, &str)]) -> Overrides {
         let owned = |(name, value): &(&str, &str)| (name.to_string(), value.to_string());
@@ -164,7 +165,7 @@ mod tests {
             ("offsets.retention.minutes", "7"),
         ]));
         assert_eq!(member.offsets_retention_minutes(), 7);
-        let mut image = Image::new(String::new(), 1, Arc::new(own)).unwrap();
+        let mut image = Image::new(String::new(), NodeId(1), Arc::new(own)).unwrap();
         let extended = |image: &Image, overrides: Overrides| {
             let mut config = Arc::new(TopicConfig::resolve(&overrides, image.layers()).unwrap());
             let topic = Topic {
@@ -197,7 +198,7 @@ mod tests {
     fn only_settings_that_delete_more_are_named() {
         let defaults = |name: &str, value: &str| {
             let settings = Arc::new([(name.to_string(), value.to_string())].into());
-            RetentionDefaults::of(&Image::new(String::new(), 1, settings).unwrap())
+            RetentionDefaults::of(&Image::new(String::new(), NodeId(1), settings).unwrap())
         };
         for (name, more, less, expected) in [
             (

@@ -19,6 +19,7 @@ use super::schema_ids::ReservedSchemaIds;
 use super::tiers::Tiers;
 use super::{limits, machine};
 use millrace_base::id_text;
+use millrace_types::node_id::NodeId;
 use millrace_types::{LeaderEpoch, PartitionId, TopicId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -57,7 +58,7 @@ struct StoredImage {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     returning_rebalance: Option<u64>,
     cluster_config: Overrides,
-    node_configs: BTreeMap<i32, Overrides>,
+    node_configs: BTreeMap<NodeId, Overrides>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     group_configs: BTreeMap<String, Overrides>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -107,7 +108,7 @@ struct StoredReassignment(usize, usize, Vec<usize>);
 impl StoredReassignment {
     fn of((index, partition): (usize, &PartitionMeta)) -> Option<StoredReassignment> {
         let Reassignment { from, to } = partition.reassignment.as_deref()?;
-        let position = |node: &i32| {
+        let position = |node: &NodeId| {
             let found = partition.replicas.iter().position(|other| other == node);
             found.expect("the original replicas stay until the reassignment completes")
         };
@@ -126,7 +127,7 @@ impl StoredReassignment {
         let from = positions
             .iter()
             .map(|at| partition.replicas.get(*at).copied());
-        let from: Vec<i32> = from.collect::<Option<_>>()?;
+        let from: Vec<NodeId> = from.collect::<Option<_>>()?;
         let is_valid = !to.is_empty() && (1..=partition.replicas.len()).contains(&from.len());
         partition.reassignment = Some(Box::new(Reassignment { from, to }));
         is_valid.then_some(())
@@ -136,10 +137,10 @@ impl StoredReassignment {
 /// Leader, leader epoch, replicas, ISR, partition epoch and last unclean epoch. A tuple keeps snapshots of many partitions small.
 #[derive(Serialize, Deserialize)]
 struct StoredPartition(
+    NodeId,
     i32,
-    i32,
-    Vec<i32>,
-    Vec<i32>,
+    Vec<NodeId>,
+    Vec<NodeId>,
     /// Omitted when 0, so that a single-node cluster keeps the format of earlier releases.
     #[serde(default, skip_serializing_if = "is_first")]
     u32,
@@ -229,7 +230,7 @@ pub fn encode(image: &Image) -> Vec<u8> {
 /// Malformed JSON, or an image that violates an invariant or a limit.
 pub fn decode(
     bytes: &[u8],
-    node_id: i32,
+    node_id: NodeId,
     fixed_config: Arc<Overrides>,
 ) -> Result<Image, SnapshotError> {
     let stored: StoredImage =
@@ -361,7 +362,7 @@ fn put_topic(image: &mut Image, stored: StoredTopic) -> Result<(), SnapshotError
         let is_valid = (1..=limits::REPLICAS_MAX).contains(&replicas.len())
             && isr.iter().all(|id| replicas.contains(id))
             && isr.len() <= replicas.len()
-            && (leader == -1 || replicas.contains(&leader))
+            && (leader == NodeId::NONE || replicas.contains(&leader))
             && leader_epoch >= 0;
         if !is_valid {
             return inconsistent(format!("topic {} has an invalid partition", stored.name));

@@ -9,7 +9,7 @@
 
 use super::store::AppliedState;
 use super::voters;
-use millrace_base::node_id::NodeId;
+use millrace_types::node_id::NodeId;
 use serde::{Deserialize, Serialize};
 
 /// The state of a node's metadata file, as announced in the handshake.
@@ -44,12 +44,7 @@ pub(super) fn check(
     if is_removed {
         return Some(Staleness::Removed);
     }
-    let registered = local
-        .image
-        .broker(node.0)?
-        .peer
-        .as_ref()?
-        .metadata_version?;
+    let registered = local.image.broker(node)?.peer.as_ref()?.metadata_version?;
     let is_truncated = position.version < registered;
     is_truncated.then_some(Staleness::Truncated { registered })
 }

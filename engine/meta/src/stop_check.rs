@@ -2,6 +2,7 @@
 //! that has restarted is back in sync.
 
 use super::image::{Image, PartitionMeta, QuorumRole, Topic};
+use millrace_types::node_id::NodeId;
 use serde::{Deserialize, Serialize};
 
 /// The most topics or partitions that a message names.
@@ -62,7 +63,7 @@ fn is_never_safe(topic: &Topic, partition: &PartitionMeta) -> bool {
 }
 
 /// `is_live` tells which nodes are running.
-pub fn check(image: &Image, node: i32, is_live: impl Fn(i32) -> bool) -> StopVerdict {
+pub fn check(image: &Image, node: NodeId, is_live: impl Fn(NodeId) -> bool) -> StopVerdict {
     let mut verdict = StopVerdict::default();
     if !is_live(node) {
         return verdict;
@@ -88,8 +89,8 @@ pub fn check(image: &Image, node: i32, is_live: impl Fn(i32) -> bool) -> StopVer
 
 fn check_partitions(
     image: &Image,
-    node: i32,
-    is_live: &impl Fn(i32) -> bool,
+    node: NodeId,
+    is_live: &impl Fn(NodeId) -> bool,
     verdict: &mut StopVerdict,
 ) {
     let [
@@ -141,13 +142,13 @@ fn check_partitions(
 
 fn check_quorum(
     image: &Image,
-    node: i32,
-    is_live: &impl Fn(i32) -> bool,
+    node: NodeId,
+    is_live: &impl Fn(NodeId) -> bool,
     verdict: &mut StopVerdict,
 ) {
     let voters = image.members.iter().filter(|m| m.seat == QuorumRole::Voter);
-    let voters: Vec<i32> = voters.map(|member| member.node).collect();
-    let (running, offline): (Vec<i32>, Vec<i32>) = voters.iter().partition(|n| is_live(**n));
+    let voters: Vec<NodeId> = voters.map(|member| member.node).collect();
+    let (running, offline): (Vec<NodeId>, Vec<NodeId>) = voters.iter().partition(|n| is_live(**n));
     if !running.contains(&node)
         || 2 * (running.len() - 1) > voters.len()
         || image.members.len() == 1
@@ -169,9 +170,9 @@ fn check_quorum(
 }
 
 /// The replicas of a node that are outside the ISR. Partitions without a leader and replicas that a reassignment is adding do not count.
-pub fn replicas_out_of_sync(image: &Image, node: i32) -> usize {
+pub fn replicas_out_of_sync(image: &Image, node: NodeId) -> usize {
     let is_behind = |p: &&PartitionMeta| {
-        p.leader >= 0 && p.original().contains(&node) && !p.isr.contains(&node)
+        p.leader != NodeId::NONE && p.original().contains(&node) && !p.isr.contains(&node)
     };
     let topics = image.summary().unsettled_topics();
     topics

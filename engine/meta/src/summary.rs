@@ -4,6 +4,7 @@ use super::automatic_replication;
 use super::cow::CowMap;
 use super::image::{PartitionMeta, Topic};
 use millrace_types::TopicId;
+use millrace_types::node_id::NodeId;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -19,7 +20,7 @@ pub struct NodeLoad {
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct PartitionSummary {
     /// Has no entry for a node without replicas.
-    loads: Arc<BTreeMap<i32, NodeLoad>>,
+    loads: Arc<BTreeMap<NodeId, NodeLoad>>,
     unsettled: CowMap<TopicId, Arc<Topic>>,
     growable: CowMap<TopicId, Arc<Topic>>,
 }
@@ -32,7 +33,7 @@ fn is_settled(p: &PartitionMeta) -> bool {
 }
 
 impl PartitionSummary {
-    pub fn load(&self, node: i32) -> NodeLoad {
+    pub fn load(&self, node: NodeId) -> NodeLoad {
         self.loads.get(&node).copied().unwrap_or_default()
     }
 
@@ -69,7 +70,7 @@ impl PartitionSummary {
         update(&mut self.growable, automatic_replication::may_grow);
     }
 
-    fn count(&mut self, replicas: &[i32], step: isize) {
+    fn count(&mut self, replicas: &[NodeId], step: isize) {
         let loads = Arc::make_mut(&mut self.loads);
         for (position, node) in replicas.iter().enumerate() {
             let load = loads.entry(*node).or_default();

@@ -9,6 +9,7 @@ use super::schema_ids::ReservedSchemaIds;
 use super::{ApplyError, ConfigError, FeatureLevel, Image, Outcome, Topic};
 use millrace_tier::Deletion;
 use millrace_tier::manifest::Manifest;
+use millrace_types::node_id::NodeId;
 use millrace_types::{LeaderEpoch, Offset, PartitionId, TopicId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -415,7 +416,7 @@ fn supersede(image: &mut Image, partitions: impl Iterator<Item = (PartitionId, L
         meta.version = meta.version.wrapping_add(1);
         // Only one replica is reconciled, so no other may be elected before it has followed that one.
         meta.isr
-            .retain(|node| *node == meta.leader || meta.leader < 0);
+            .retain(|node| *node == meta.leader || meta.leader == NodeId::NONE);
         meta.isr.truncate(1);
     }
     edits.commit(image);

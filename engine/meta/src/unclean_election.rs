@@ -8,6 +8,7 @@
 
 use super::command::PartitionChange;
 use super::image::{Image, PartitionMeta, QuorumRole, Topic};
+use millrace_types::node_id::NodeId;
 use millrace_types::{LeaderEpoch, Offset, PartitionId};
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
@@ -62,11 +63,11 @@ pub enum UncleanElectionTrigger {
 
 /// Why an election has no winner yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct AwaitedReplicas(pub Vec<i32>);
+pub struct AwaitedReplicas(pub Vec<NodeId>);
 
 impl std::fmt::Display for AwaitedReplicas {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let nodes: Vec<String> = self.0.iter().map(i32::to_string).collect();
+        let nodes: Vec<String> = self.0.iter().map(NodeId::to_string).collect();
         write!(
             f,
             "the offline replicas on node(s) {} may have records that the others lack: start those nodes. If one is gone for good, \
@@ -77,12 +78,12 @@ impl std::fmt::Display for AwaitedReplicas {
 }
 
 /// Whether a node is offline and being removed.
-pub fn is_gone(image: &Image, node: i32) -> bool {
+pub fn is_gone(image: &Image, node: NodeId) -> bool {
     image.operations.is_leaving(node) && !image.is_alive(node)
 }
 
 /// Whether the first election after a quorum recovery waits for a node: it has not returned yet, or has stopped again.
-fn recovery_awaits(image: &Image, node: i32) -> bool {
+fn recovery_awaits(image: &Image, node: NodeId) -> bool {
     let mut members = image.members.iter();
     let has_returned = members.any(|m| m.node == node && m.seat != QuorumRole::Invited);
     image.operations.is_awaited(node) || (has_returned && !image.is_alive(node))
@@ -97,7 +98,7 @@ pub fn recovering_partitions(image: &Image) -> impl Iterator<Item = PartitionId>
 }
 
 /// The nodes that a quorum recovery waits for.
-pub fn awaited_by_recovery(image: &Image) -> Vec<i32> {
+pub fn awaited_by_recovery(image: &Image) -> Vec<NodeId> {
     let Some(recovery) = &image.operations.recovery else {
         return Vec::new();
     };
@@ -122,7 +123,7 @@ pub fn due_elections(image: &Image) -> Vec<(PartitionId, UncleanElectionTrigger)
 }
 
 fn automatic_trigger(topic: &Topic, partition: &PartitionMeta) -> Option<UncleanElectionTrigger> {
-    if partition.leader >= 0 {
+    if partition.leader != NodeId::NONE {
         None
     } else if partition.isr.is_empty() && partition.unclean == partition.leader_epoch {
         Some(UncleanElectionTrigger::QuorumRecovery)
@@ -142,12 +143,12 @@ pub struct UncleanElection {
     pub partition: PartitionId,
     pub trigger: UncleanElectionTrigger,
     /// The live replicas with their incarnations, in the order of the assignment.
-    pub candidates: Vec<(i32, u64)>,
+    pub candidates: Vec<(NodeId, u64)>,
     partition_epoch: u32,
     /// The replicas that were added or emptied.
-    rebuilding: Vec<i32>,
+    rebuilding: Vec<NodeId>,
     /// The offline replicas whose loss no operator has accepted.
-    offline: Vec<i32>,
+    offline: Vec<NodeId>,
 }
 
 impl UncleanElection {
@@ -172,16 +173,17 @@ impl UncleanElection {
         let replicas = || partition.replicas.iter().copied();
         let awaits_replica =
             trigger == QuorumRecovery && replicas().any(|node| recovery_awaits(image, node));
-        if !is_allowed || partition.leader >= 0 || has_clean_candidate || awaits_replica {
+        if !is_allowed || partition.leader != NodeId::NONE || has_clean_candidate || awaits_replica
+        {
             return None;
         }
-        let is_loss_accepted = |node: i32| match trigger {
+        let is_loss_accepted = |node: NodeId| match trigger {
             Request | Removal => is_gone(image, node),
             QuorumRecovery | StopWaiting => true,
             TopicConfig | DiskReplaced => false,
         };
         let history = image.replica_history.get(id);
-        let is_rebuilding = |node: &i32| {
+        let is_rebuilding = |node: &NodeId| {
             partition.is_new_replica(*node) || history.is_some_and(|h| h.emptied.contains(node))
         };
         let live = partition.replicas.iter().filter(|id| image.is_alive(**id));
@@ -204,7 +206,7 @@ impl UncleanElection {
     }
 
     /// The offline replicas, including those on a failed disk, without which no leader may be elected.
-    fn awaited(&self, ends: &[LogEnd]) -> Vec<i32> {
+    fn awaited(&self, ends: &[LogEnd]) -> Vec<NodeId> {
         use UncleanElectionTrigger::*;
         let reports = || {
             self.candidates
@@ -212,7 +214,7 @@ impl UncleanElection {
                 .map(|(node, _)| *node)
                 .zip(ends.iter().copied())
         };
-        let is_established = |(node, end): (i32, LogEnd)| {
+        let is_established = |(node, end): (NodeId, LogEnd)| {
             // Below feature level 5, only its empty log shows that a replica was emptied.
             let may_be_emptied = self.trigger == DiskReplaced && !has_records(end);
             end != LogEnd::OFFLINE && !self.rebuilding.contains(&node) && !may_be_emptied

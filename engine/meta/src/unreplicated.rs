@@ -1,7 +1,7 @@
 //! Tells the controller which followers lack records that their leader has acknowledged with `acks=1`.
 
-use millrace_base::node_id::NodeId;
 use millrace_types::PartitionId;
+use millrace_types::node_id::NodeId;
 
 /// Bounds a heartbeat. With a thousand entries, their followers also count as lacking about one other partition in nine.
 pub const FILTER_BYTES: usize = 1_024;

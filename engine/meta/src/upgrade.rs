@@ -9,6 +9,7 @@ use super::automatic_replication;
 use super::command::{Command, Outcome};
 use super::feature_level::FeatureLevel;
 use super::image::Image;
+use millrace_types::node_id::NodeId;
 use protobuf::Message as _;
 use raft::eraftpb::{Message, MessageType};
 use serde::{Deserialize, Serialize};
@@ -17,7 +18,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct MemberIncarnation {
-    pub node: i32,
+    pub node: NodeId,
     /// `None` if the node has never registered, or runs without a listener for other nodes.
     pub incarnation: Option<u64>,
 }
@@ -68,7 +69,7 @@ pub(super) fn raise(
 /// [`ApplyError::OutdatedNode`].
 pub fn check_supported(
     image: &Image,
-    node: i32,
+    node: NodeId,
     supported: FeatureLevel,
 ) -> Result<(), ApplyError> {
     if supported >= image.feature_level {

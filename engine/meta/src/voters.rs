@@ -3,7 +3,7 @@
 //! The number of voters is odd, except while a lost voter is being replaced or the only voter hands over.
 
 use super::image::QuorumRole;
-use millrace_base::node_id::NodeId;
+use millrace_types::node_id::NodeId;
 use raft::eraftpb::{ConfChangeSingle, ConfChangeType, ConfChangeV2, ConfState};
 
 /// The target number of voters, unless more nodes bootstrapped the cluster.

@@ -1,7 +1,7 @@
 //! What mirroring reports to an operator. Field names are those of `--json`.
 
 pub use super::problem::Problem;
-use millrace_base::node_id::NodeId;
+use millrace_types::node_id::NodeId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

@@ -4,9 +4,9 @@
 
 use crate::services::replication::handover::{HANDOVER_TIMEOUT, hand_over_all};
 use crate::shard::Shard;
-use millrace_base::node_id::NodeId;
 use millrace_meta::{FeatureLevel, Image, PartitionMeta, Topic};
 use millrace_rt as rt;
+use millrace_types::node_id::NodeId;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -45,7 +45,7 @@ pub async fn transfer_leaderships(shard: &Rc<Shard>) {
     if shard.image().feature_level >= FeatureLevel::V3 {
         leave_isrs(shard).await;
         let permit = shard.image().operations.stop_permit;
-        if permit.is_some_and(|permit| NodeId(permit.node) == shard.node_id()) {
+        if permit.is_some_and(|permit| permit.node == shard.node_id()) {
             // Clients find the new leaders and coordinators before the port closes. franz-go fails a transaction if two
             // connections in a row are refused while it looks for its coordinator.
             rt::sleep_until(began + REDIRECT_PERIOD).await;
@@ -60,7 +60,7 @@ async fn leave_isrs(shard: &Rc<Shard>) {
         .report(shard.index, |status| status.wants_fencing = true);
     let has_left = |image: &Image| {
         let is_waited_for = |topic: &Topic, p: &PartitionMeta| {
-            p.leader >= 0
+            p.leader != NodeId::NONE
                 && p.leader != image.node_id
                 && p.isr.contains(&image.node_id)
                 && p.isr.len() > topic.min_isr(p)

@@ -3,13 +3,13 @@
 //! The directory ID is durable before it is sent to another node, and the cluster ID before this node serves in that cluster.
 
 use super::checked_json;
-use millrace_base::node_id::NodeId;
 use millrace_base::unreadable::read_file;
 use millrace_meta::{Image, offline};
 use millrace_rt as rt;
 use millrace_rt::fs::unless_missing;
 use millrace_storage::manifest::Manifest;
 use millrace_types::TopicId;
+use millrace_types::node_id::NodeId;
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -66,7 +66,7 @@ impl DirectoryIdentity {
             Some(member) => DirectoryIdentity {
                 directory: member.directory.clone(),
                 cluster: Some(image.cluster_id.clone()),
-                node: Some(member.id()),
+                node: Some(member.node),
             },
             None => DirectoryIdentity::random(),
         }

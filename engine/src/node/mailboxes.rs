@@ -215,7 +215,7 @@ impl EngineHandle {
     /// Whether this node may stop, without taking the permit; `None` if it is stopping. Works on any async runtime.
     pub async fn may_stop(&self) -> Option<StopVerdict> {
         self.run(|first| async move {
-            let verdict = first.operations().may_stop(first.node_id().0, false).await;
+            let verdict = first.operations().may_stop(first.node_id(), false).await;
             verdict.unwrap_or_else(|error| StopVerdict::rejected(error.to_string()))
         })
         .await

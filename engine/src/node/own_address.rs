@@ -1,7 +1,7 @@
 //! Derives from the operator's options where a node listens for its peers, which address it advertises, and which seed it is.
 
-use millrace_base::node_id::NodeId;
 use millrace_rt::{self as rt, dns};
+use millrace_types::node_id::NodeId;
 use std::net::{IpAddr, SocketAddr};
 
 /// The port on which nodes listen for each other, unless another is given.

@@ -108,7 +108,7 @@ async fn start_first_shard(
         }
     }
     let node = NodeInfo {
-        id: config.node_id.0,
+        id: config.node_id,
         host: config.advertised_host.clone(),
         port: config.advertised_port,
         rack: config.static_settings()?.rack,

@@ -4,7 +4,7 @@
 //! that have moved cannot form at their stored addresses. Learned addresses bridge that gap. They
 //! are only candidates: every connection checks which node it has reached.
 
-use millrace_base::node_id::NodeId;
+use millrace_types::node_id::NodeId;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 

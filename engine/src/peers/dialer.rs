@@ -5,8 +5,8 @@ use super::frame::{self, FrameKind};
 use super::hello::{Callee, Hello, Purpose};
 use super::identity::PeerIdentity;
 use super::{HANDSHAKE_TIMEOUT, PeerConnection, PeerError, PeerReader, PeerWriter, tls, transport};
-use millrace_base::node_id::NodeId;
 use millrace_rt::{self as rt, TcpStream, dns};
+use millrace_types::node_id::NodeId;
 use std::io;
 use std::net::SocketAddr;
 

@@ -1,10 +1,10 @@
 //! The payload of a heartbeat frame.
 
 use bytes::{Buf, BufMut};
-use millrace_base::node_id::NodeId;
 use millrace_meta::controller::NodeStatus;
 use millrace_meta::fitness::{DiskFault, FitnessReport};
 use millrace_meta::unreplicated::Unreplicated;
+use millrace_types::node_id::NodeId;
 use std::io;
 
 /// The wall clock, the flags and the number of lagging nodes.

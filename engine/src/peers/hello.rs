@@ -4,9 +4,9 @@
 
 use super::PeerError;
 use super::access::NodeAccess;
-use millrace_base::node_id::NodeId;
 use millrace_meta::{FeatureLevel, LogPosition, RetentionDefaults, StaticRetention};
 use millrace_types::limits::HELLO_BYTES_MAX;
+use millrace_types::node_id::NodeId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io;

@@ -19,9 +19,9 @@ pub use dialer::Dialer;
 use frame::{Frame, FrameKind};
 use hello::Hello;
 use identity::PeerIdentity;
-use millrace_base::node_id::NodeId;
 use millrace_meta::{Image, Staleness};
 use millrace_rt::{self as rt, TcpStream};
+use millrace_types::node_id::NodeId;
 use std::io;
 use std::time::Duration;
 pub use transport::{DetachedConnection, PeerReader, PeerWriter};
@@ -53,7 +53,7 @@ pub enum PeerError {
     Superseded(NodeId),
     #[error("the peer rejected this node's metadata file as an older copy")]
     Stale(Staleness),
-    #[error("{}", millrace_meta::ApplyError::NodeRemoved(.0.0))]
+    #[error("{}", millrace_meta::ApplyError::NodeRemoved(*.0))]
     Removed(NodeId),
     #[error(
         "the cluster was recovered from another node's metadata with `millrace cluster recover`. Restart this node to rejoin with its partitions"

@@ -1,8 +1,8 @@
 //! A replica's view of the metadata: the topic, and the replicas and the ISR of its partition.
 
 use millrace_base::error::PartitionError;
-use millrace_base::node_id::NodeId;
 use millrace_meta::{Image, PartitionMeta, Topic};
+use millrace_types::node_id::NodeId;
 use millrace_types::{LeaderEpoch, PartitionId};
 use std::cell::{Cell, Ref, RefCell};
 use std::sync::Arc;
@@ -93,7 +93,7 @@ impl Assignment {
     /// Whether the metadata assigns replicas to other nodes. Unlike [`Assignment::is_replicated`], valid before the first role.
     pub fn has_other_replicas(&self) -> bool {
         let meta = self.meta();
-        meta.is_some_and(|meta| meta.replica_nodes().any(|node| node != self.node))
+        meta.is_some_and(|meta| meta.replicas.iter().any(|node| *node != self.node))
     }
 
     /// Whether records may have to reach other nodes before they are committed.

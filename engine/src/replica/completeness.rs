@@ -9,11 +9,11 @@
 
 use super::{Replica, Role};
 use millrace_base::injected_bug::InjectedBug;
-use millrace_base::node_id::NodeId;
 use millrace_meta::PartitionMeta;
 use millrace_meta::controller::SESSION_MS;
 use millrace_rt::{self as rt, Mono};
 use millrace_storage::log::PartitionLog;
+use millrace_types::node_id::NodeId;
 use millrace_types::{LeaderEpoch, Offset};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -91,7 +91,7 @@ impl LogCompleteness {
         self.target.set(None);
         // A restart bumps the epoch, so the first epoch's leader has written every record itself.
         let is_first_leader = meta.is_led_by(node) && meta.leader_epoch == LeaderEpoch::FIRST;
-        if is_first_leader || meta.isr == [node.0] || InjectedBug::SkipLogVerification.is_active() {
+        if is_first_leader || meta.isr == [node] || InjectedBug::SkipLogVerification.is_active() {
             self.is_complete.set(true);
         }
         let verifies = meta.is_led_by(node) && !self.is_complete.get();
@@ -209,7 +209,7 @@ impl Replica {
         let waited = rt::now() - verification.since;
         let is_missing =
             |node: &NodeId| *node != self.node() && !verification.compared.contains(node);
-        let mut missing = meta.isr_nodes().filter(is_missing);
+        let mut missing = meta.isr.iter().copied().filter(is_missing);
         let online = meta.isr.len() - missing.clone().count();
         let required = if topic.config.unclean_leader_election_enable {
             1

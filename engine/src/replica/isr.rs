@@ -2,8 +2,8 @@
 
 use super::progress::ReplicationProgress;
 use super::{Replica, cached_acks};
-use millrace_base::node_id::NodeId;
 use millrace_types::Offset;
+use millrace_types::node_id::NodeId;
 use std::cell::{Ref, RefCell};
 
 #[derive(Default)]
@@ -51,7 +51,7 @@ impl<'a> IsrTracker<'a> {
         let has_stream =
             |node| node == self.replica.node() || self.replica.subscribers.contains(node);
         let meta = self.replica.assignment.meta();
-        meta.is_none_or(|meta| meta.isr_nodes().all(has_stream))
+        meta.is_none_or(|meta| meta.isr.iter().copied().all(has_stream))
     }
 
     #[inline]
@@ -91,7 +91,7 @@ impl<'a> IsrTracker<'a> {
         };
         self.progress
             .borrow_mut()
-            .set_isr(meta.isr_nodes(), self.replica.node());
+            .set_isr(meta.isr.iter().copied(), self.replica.node());
         cached_acks::complete(self.replica);
         let has_advanced = self.advance_high_watermark();
         self.replica.subscribers.notify_out_of_sync(&meta);

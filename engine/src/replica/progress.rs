@@ -1,7 +1,7 @@
 //! The offsets that other replicas have reported, which bound the high watermark.
 
-use millrace_base::node_id::NodeId;
 use millrace_types::Offset;
+use millrace_types::node_id::NodeId;
 
 /// A replica's view of the other replicas' progress. Every offset is exclusive, like the log end offset.
 #[derive(Clone, Debug)]

@@ -6,9 +6,9 @@
 use super::{Replica, cached_acks, leader_epoch_of};
 use millrace_base::error::PartitionError;
 use millrace_base::injected_bug::InjectedBug;
-use millrace_base::node_id::NodeId;
 use millrace_meta::{PartitionMeta, Topic};
 use millrace_rt as rt;
+use millrace_types::node_id::NodeId;
 use millrace_types::{LeaderEpoch, Offset};
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,7 +31,7 @@ pub enum Role {
 }
 
 fn assigned_role(meta: &PartitionMeta, node: NodeId) -> Role {
-    match NodeId(meta.leader) {
+    match meta.leader {
         leader if leader == node => Role::Leader,
         leader @ NodeId(0..) if meta.has_replica(node) => Role::Follower { leader },
         _ => Role::Idle,
@@ -218,7 +218,7 @@ impl Replica {
         if self.check_leader().is_ok() {
             self.last_led.set(self.leader_epoch());
             self.last_led_acknowledged_end.set(Offset::MAX);
-            let followers = meta.isr_nodes().filter(|id| *id != self.node());
+            let followers = meta.isr.iter().copied().filter(|id| *id != self.node());
             self.isr().begin_leading(followers);
             if self.isr().advance_high_watermark()
                 && !InjectedBug::AcksSurviveRoleChange.is_active()

@@ -1,7 +1,7 @@
 //! The replication streams that a leader notifies of its progress.
 
-use millrace_base::node_id::NodeId;
 use millrace_meta::PartitionMeta;
+use millrace_types::node_id::NodeId;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 

@@ -2,7 +2,6 @@
 
 use super::completeness::{LeaderActivation, LogExtent, NodeState};
 use super::{Replica, Role};
-use millrace_base::node_id::NodeId;
 use millrace_meta::{Overrides, PartitionMeta, Topic, TopicConfig};
 use millrace_records::{self as records, BatchHeader, build};
 use millrace_rt as rt;
@@ -19,6 +18,7 @@ use millrace_storage::log::restore::restore_last_block;
 use millrace_storage::log::state::PartitionState;
 use millrace_storage::log::truncate::TruncationReason;
 use millrace_types::limits::JOURNAL_FIRST_FILE_BYTES;
+use millrace_types::node_id::NodeId;
 use millrace_types::{LeaderEpoch, Offset, PartitionId, TopicId};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -47,10 +47,10 @@ async fn restored_follower(edit: impl FnOnce(&mut PartitionState)) -> Rc<Replica
         internal: false,
         has_automatic_replicas: false,
         partitions: vec![PartitionMeta {
-            leader: 1,
+            leader: NodeId(1),
             leader_epoch: EPOCH,
-            replicas: vec![1, 2],
-            isr: vec![1, 2],
+            replicas: vec![NodeId(1), NodeId(2)],
+            isr: vec![NodeId(1), NodeId(2)],
             version: 0,
             unclean: LeaderEpoch::NONE,
             reassignment: None,
@@ -156,8 +156,8 @@ fn leader_waits_for_an_offline_longer_log_only_while_it_may_be_committed() {
         let replica = follower().await;
         let mut topic = Topic::clone(&replica.assignment.topic());
         let meta = &mut topic.partitions[0];
-        (meta.leader, meta.leader_epoch) = (2, LeaderEpoch(EPOCH.0 + 1));
-        (meta.replicas, meta.isr) = (vec![1, 2, 3], vec![1, 2, 3]);
+        (meta.leader, meta.leader_epoch) = (NodeId(2), LeaderEpoch(EPOCH.0 + 1));
+        (meta.replicas, meta.isr) = ([1, 2, 3].map(NodeId).into(), [1, 2, 3].map(NodeId).into());
         replica.set_topic(Arc::new(topic));
         let state_of = |NodeId(node)| match node {
             1 => NodeState::Offline,
@@ -210,7 +210,7 @@ fn producers_of_old_records_are_evictable_only_on_a_follower_that_catches_up() {
         Sim::new(1, SimConfig::default()).block_on(async move {
             let replica = follower().await;
             let mut topic = Topic::clone(&replica.assignment.topic());
-            topic.partitions[0].isr = isr;
+            topic.partitions[0].isr = isr.into_iter().map(NodeId).collect();
             replica.assignment.replace_topic(Arc::new(topic));
             let timestamp_ms = rt::wall_ms() - age_ms;
             let mut batch = build::batch(1, &build::records(1, 10), timestamp_ms, Some((7, 0, 0)));

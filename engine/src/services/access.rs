@@ -5,12 +5,12 @@
 use crate::peers::access::NodeAccess;
 use crate::peers::hello::Hello;
 use crate::shard::Shard;
-use millrace_base::node_id::NodeId;
 use millrace_meta::access::change::{AccessChange, full_access, takes_administrator};
 use millrace_meta::access::users::Keys;
 use millrace_meta::access::{ANONYMOUS, ScramHash};
 use millrace_meta::{ApplyError, Command, FeatureLevel, Image, MetaError};
 use millrace_rt as rt;
+use millrace_types::node_id::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
@@ -233,8 +233,8 @@ impl Access {
         let (image, remote) = (self.shard.image(), &self.shard.remote());
         let others = image.other_members();
         let greetings = others.map(|member| async move {
-            let hello = remote.greet(member.id(), &member.address).await;
-            (member.id(), hello.map_err(|error| error.to_string()))
+            let hello = remote.greet(member.node, &member.address).await;
+            (member.node, hello.map_err(|error| error.to_string()))
         });
         rt::join_all(greetings).await.into_iter().collect()
     }

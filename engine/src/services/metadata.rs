@@ -3,7 +3,6 @@
 //! Every shard of this node has applied a command before its proposer receives the outcome.
 
 use crate::shard::Shard;
-use millrace_base::node_id::NodeId;
 use millrace_meta::internal_topics::{InternalTopic, SCHEMAS_TOPIC};
 use millrace_meta::operations::Operation;
 use millrace_meta::planner::{self, Loads};
@@ -13,6 +12,7 @@ use millrace_meta::{
 use millrace_rt::{self as rt, ResourceShortage};
 use millrace_storage::requests::MetaProgress;
 use millrace_types::TopicId;
+use millrace_types::node_id::NodeId;
 use std::cell::{OnceCell, RefCell};
 use std::ops::Range;
 use std::rc::Rc;
@@ -112,9 +112,9 @@ impl Metadata {
     }
 
     /// The members that have sent this node no heartbeat within the session timeout, or that refuse connections.
-    pub fn unreachable_members(&self) -> Vec<i32> {
+    pub fn unreachable_members(&self) -> Vec<NodeId> {
         let image = self.shard.borrow_image();
-        let unreachable = image.members.iter().filter(|m| !self.reaches(m.id()));
+        let unreachable = image.members.iter().filter(|m| !self.reaches(m.node));
         unreachable.map(|member| member.node).collect()
     }
 
@@ -122,7 +122,7 @@ impl Metadata {
     pub(crate) fn reaches_majority(&self) -> bool {
         let image = self.shard.borrow_image();
         let voters = image.members.iter().filter(|m| m.seat == QuorumRole::Voter);
-        let reached = voters.clone().filter(|voter| self.reaches(voter.id()));
+        let reached = voters.clone().filter(|voter| self.reaches(voter.node));
         image.members.len() <= 1 || 2 * reached.count() > voters.count()
     }
 
@@ -149,7 +149,7 @@ impl Metadata {
             let is_isolated = first.metadata().is_isolated_observer();
             let leader = member.leader().filter(|_| !is_isolated);
             Ok(MetaProgress {
-                leader: alone.or(leader).map_or(-1, |node| node.0),
+                leader: alone.or(leader).unwrap_or(NodeId::NONE),
                 term: member.term(),
                 committed: member.image().version,
             })
@@ -200,14 +200,7 @@ impl Metadata {
         let (image, placing) = (member.image(), &self.state().placing);
         let board = self.shard.peer_board();
         let mut impaired = board.disk_full_nodes();
-        impaired.extend(
-            board
-                .fitness
-                .assessment()
-                .cluster
-                .unfit_nodes()
-                .map(|node| node.0),
-        );
+        impaired.extend(board.fitness.assessment().cluster.unfit_nodes());
         let assigned = planner::assign(&image, &placing.borrow(), &impaired, &mut command);
         let _placing = Placing::begin(placing, assigned.loads);
         let outcome = member.propose(wrap(command)).await?;

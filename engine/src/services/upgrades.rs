@@ -7,10 +7,10 @@ use crate::peers::access::{EXPOSED_PEER_PORT, IGNORED_ACLS, NodeAccess};
 use crate::services::access::MemberHellos;
 use crate::services::remote::Rpc;
 use crate::shard::Shard;
-use millrace_base::node_id::NodeId;
 use millrace_meta::{ApplyError, FeatureLevel, Image, MetaError, limits, upgrade};
 use millrace_rt as rt;
 use millrace_types::PartitionId;
+use millrace_types::node_id::NodeId;
 use serde::{Deserialize, Serialize};
 use std::rc::Rc;
 use std::time::Duration;
@@ -79,7 +79,7 @@ impl From<MetaError> for UpgradeError {
         match error {
             MetaError::NotLeader => UpgradeError::NoQuorum,
             MetaError::Refused(ApplyError::MemberChanged(node)) => {
-                UpgradeError::Blocked(vec![Blocker::Starting(NodeId(node))])
+                UpgradeError::Blocked(vec![Blocker::Starting(node)])
             }
             other => UpgradeError::Meta(other),
         }
@@ -203,7 +203,7 @@ fn check_protection(
 ) -> Result<(), UpgradeError> {
     let others = greetings.values().flatten();
     let mut nodes =
-        (others.map(|hello| (hello.node, hello.access))).chain([(image.local_node(), local)]);
+        (others.map(|hello| (hello.node, hello.access))).chain([(image.node_id, local)]);
     let blocker = nodes.find_map(|(node, access)| {
         if access.exposes_peer_port {
             return Some(Blocker::ExposedPeerPort(node));
@@ -223,10 +223,9 @@ fn check_members(
     greetings: &MemberHellos,
     without: &[NodeId],
 ) -> Result<(), UpgradeError> {
-    let members = || image.members.iter().map(|member| member.id());
+    let members = || image.members.iter().map(|member| member.node);
     // A node without a listener for other nodes is not listed as a member.
-    let is_member =
-        |node: NodeId| node == image.local_node() || members().any(|member| member == node);
+    let is_member = |node: NodeId| node == image.node_id || members().any(|member| member == node);
     if let Some(unknown) = without.iter().find(|node| !is_member(**node)) {
         return Err(UpgradeError::NotAMember(*unknown));
     }
@@ -235,17 +234,17 @@ fn check_members(
             let supported = hello.feature_level_max;
             Some(Blocker::OldRelease { node, supported })
         }
-        Some(Ok(hello)) if image.incarnation(node.0) == Some(hello.incarnation) => None,
+        Some(Ok(hello)) if image.incarnation(node) == Some(hello.incarnation) => None,
         Some(Ok(_)) | None => Some(Blocker::Starting(node)),
         Some(Err(_)) if without.contains(&node) => {
-            image.is_alive(node.0).then_some(Blocker::NotFenced(node))
+            image.is_alive(node).then_some(Blocker::NotFenced(node))
         }
         Some(Err(cause)) => {
             let cause = cause.clone();
             Some(Blocker::Offline { node, cause })
         }
     };
-    let others = members().filter(|node| *node != image.local_node());
+    let others = members().filter(|node| *node != image.node_id);
     let blockers: Vec<Blocker> = others.filter_map(blocker).collect();
     if blockers.is_empty() {
         Ok(())

@@ -4,7 +4,6 @@
 
 use crate::peers::access::NodeAccess;
 use crate::peers::identity::PeerIdentity;
-use millrace_base::node_id::NodeId;
 use millrace_coord::RESERVE_SHARE;
 use millrace_meta::config::Layers;
 use millrace_meta::limits::DISK_RESERVE_BYTES;
@@ -15,6 +14,7 @@ use millrace_types::limits::{
     JOURNAL_FILE_BYTES, JOURNAL_FIRST_FILE_BYTES, OPEN_SEGMENTS_PER_SHARD_MAX,
     SMALL_REQUESTS_SHARE, WIDE_WINDOW_INFLATED_BYTES_MAX,
 };
+use millrace_types::node_id::NodeId;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;

@@ -1,12 +1,12 @@
 //! The inputs and the result of a node's fitness assessment, shared by its shards and heartbeats.
 
-use millrace_base::node_id::NodeId;
 use millrace_meta::fitness::{ClusterFitness, FitnessReport, OUTLIER_FACTOR};
 use millrace_meta::unreplicated::Unreplicated;
 use millrace_meta::{Image, PartitionMeta};
 use millrace_rt::TcpStats;
 use millrace_storage::journal::FlushProgress;
 use millrace_storage::log::io_progress::SegmentActivity;
+use millrace_types::node_id::NodeId;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -183,7 +183,7 @@ impl FitnessBoard {
         let mut state = self.state();
         state.peers.retain(|node, _| image.member(*node).is_some());
         for member in image.other_members() {
-            let peer = state.peers.entry(member.id()).or_default();
+            let peer = state.peers.entry(member.node).or_default();
             peer.silent_ticks = peer.silent_ticks.saturating_add(1);
         }
         (state.shards.clone(), state.peers.clone())

@@ -20,7 +20,6 @@ use limit_hits::LimitHits;
 use limits::Limit;
 use mail::{ShardCalls, ShardHub};
 use metrics::Counters;
-use millrace_base::node_id::NodeId;
 use millrace_coord::CoordinatorBudget;
 use millrace_meta::Image;
 use millrace_rt::{Notify, Semaphore};
@@ -28,6 +27,7 @@ use millrace_storage::journal::Journal;
 use millrace_storage::journal::entry::JournalId;
 use millrace_storage::rate_limits::RateLimits;
 use millrace_storage::response_memory::ResponseMemory;
+use millrace_types::node_id::NodeId;
 use overhead::Overhead;
 use service_states::ServiceStates;
 use std::cell::{Cell, Ref, RefCell};
@@ -133,7 +133,7 @@ impl Shard {
 
     /// This node's ID.
     pub fn node_id(&self) -> NodeId {
-        NodeId(self.image.borrow().node_id)
+        self.image.borrow().node_id
     }
 
     /// Replaces the metadata if `image` is newer, and returns the previous image.

@@ -1,9 +1,9 @@
 //! Which partitions a shard serves, and calls on the shard that serves a partition.
 
 use super::Shard;
-use millrace_base::node_id::NodeId;
 use millrace_meta::{PartitionMeta, Topic};
 use millrace_types::PartitionId;
+use millrace_types::node_id::NodeId;
 use millrace_types::owner::shard_of;
 use std::future::Future;
 use std::rc::Rc;
@@ -58,7 +58,7 @@ impl Shard {
         let leader = image.topic_by_id(id.topic)?.partitions.get(index)?.leader;
         let peer = image.broker(leader)?.peer.as_ref()?;
         let shard = shard_of(id, peer.shards as usize) as u32;
-        (leader != image.node_id).then_some((NodeId(leader), shard))
+        (leader != image.node_id).then_some((leader, shard))
     }
 
     /// Runs `f` on the shard that serves a partition. Returns `None` if that shard stops before `f` completes.

@@ -4,10 +4,10 @@ use super::Shard;
 use super::fitness_board::FitnessBoard;
 use crate::replica::Replica;
 use millrace_base::injected_bug::InjectedBug;
-use millrace_base::node_id::NodeId;
 use millrace_meta::controller::{NodeStatus, SESSION_MS};
 use millrace_meta::{StaticRetention, TopicConfig};
 use millrace_rt::{self as rt, Mono};
+use millrace_types::node_id::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -139,8 +139,8 @@ impl PeerBoard {
     }
 
     /// As input for the planner.
-    pub fn disk_full_nodes(&self) -> BTreeSet<i32> {
-        self.state().disk_full.iter().map(|node| node.0).collect()
+    pub fn disk_full_nodes(&self) -> BTreeSet<NodeId> {
+        self.state().disk_full.iter().copied().collect()
     }
 
     /// Forgets a node that was removed from the cluster.

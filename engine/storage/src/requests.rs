@@ -4,6 +4,7 @@ use crate::response_memory::ResponseBytes;
 use bytes::Bytes;
 use millrace_base::error::PartitionError;
 use millrace_rt as rt;
+use millrace_types::node_id::NodeId;
 use millrace_types::{LeaderEpoch, Offset, PartitionId, ProducerEpoch};
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
@@ -62,8 +63,8 @@ pub struct ActiveProducer {
 /// State of the metadata quorum.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct MetaProgress {
-    /// The leader's node ID; -1 if there is none.
-    pub leader: i32,
+    /// The leader's node ID; [`NodeId::NONE`] if there is none.
+    pub leader: NodeId,
     /// The leader's Raft term.
     pub term: u64,
     /// Committed entries.

@@ -10,6 +10,7 @@ use millrace_records::{build, control, stamp};
 use millrace_rt as rt;
 use millrace_rt::sim::{CrashPolicy, Sim, SimConfig};
 use millrace_storage::requests::{FetchItem, FetchOptions, Fetched, OffsetSpec};
+use millrace_types::node_id::NodeId;
 use millrace_types::{LeaderEpoch, Offset, PartitionId, Producer, ProducerEpoch, TopicId};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -110,7 +111,7 @@ pub fn options() -> Options {
         from: vec!["/kafka".into()],
         data_dir: "/data".into(),
         more_data_dirs: Vec::new(),
-        node_id: 1,
+        node_id: NodeId(1),
         skip: Vec::new(),
         partial: false,
         remove: false,

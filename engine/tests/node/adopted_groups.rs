@@ -15,6 +15,7 @@ use millrace_records::{build, stamp};
 use millrace_rt as rt;
 use millrace_rt::sim::{CrashPolicy, Sim, SimConfig};
 use millrace_storage::requests::OffsetSpec;
+use millrace_types::node_id::NodeId;
 use millrace_types::{LeaderEpoch, Offset, PartitionId, Producer, ProducerEpoch, TopicId};
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -510,7 +511,7 @@ fn adopted_producer_ids_do_not_collide() {
     sim.block_on(async {
         let brokers = node::start_shards(1).await;
         // As below feature level 5, where IDs count from 0.
-        let (node, count) = (1, 1_000);
+        let (node, count) = (NodeId(1), 1_000);
         let sequential = Command::AllocateProducerIds { node, count };
         brokers[0].metadata.propose(sequential).await.unwrap();
         assert!(brokers[0].metadata.new_producer_id().await.unwrap() > FAR);

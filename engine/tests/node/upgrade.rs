@@ -93,7 +93,7 @@ fn raise_with_power_loss_at_each_step(old: FeatureLevel, new: FeatureLevel) {
         let broker = sim.block_on(start_shards(1)).remove(0);
         assert_eq!(broker.image().feature_level, old);
         // Leaving out a running node has no effect.
-        let without = [broker.image().local_node()];
+        let without = [broker.image().node_id];
         let raising = async move { broker.upgrades.raise(new, &without, false).await };
         let raised = sim.block_on_until(sim.disk_steps() + steps, raising);
         sim.crash(CrashPolicy::POWER_LOST);

@@ -1,5 +1,6 @@
 //! Reports for `millrace tier`, the metrics and the console.
 
+use millrace_types::node_id::NodeId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -21,7 +22,7 @@ pub struct TierStatus {
     /// Up to [`PROBLEMS_MAX`] directories in the bucket that belong to no topic, as of the last daily listing.
     pub unknown_directories: Vec<String>,
     /// Nodes whose figures are missing.
-    pub unreachable_nodes: Vec<i32>,
+    pub unreachable_nodes: Vec<NodeId>,
     /// The wall-clock time at which the catalog last changed.
     pub catalog_written_ms: Option<i64>,
     pub counters: TierCounters,

@@ -2,6 +2,7 @@
 
 pub use crate::secret::Secret;
 
+use crate::node_id::NodeId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -48,7 +49,7 @@ pub struct User {
     pub superuser: bool,
     /// The node whose variables first listed this user. Set from feature level 7 on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub listed_by: Option<i32>,
+    pub listed_by: Option<NodeId>,
 }
 
 /// Users by name.

@@ -5,6 +5,7 @@
 pub mod core_ids;
 pub mod credentials;
 pub mod limits;
+pub mod node_id;
 mod offset;
 pub mod owner;
 pub mod prefetch;

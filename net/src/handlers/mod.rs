@@ -22,12 +22,13 @@ mod tests {
     use millrace_meta::access::Operation;
     use millrace_meta::{Command, Image, Overrides, machine, names};
     use millrace_types::TopicId;
+    use millrace_types::node_id::NodeId;
 
     /// An image of node 1 at `h:1`, and of topics with these names and numbers of partitions.
     pub(crate) fn image(topics: &[(&str, i32)]) -> Image {
-        let mut image = Image::new("c".repeat(22), 1, Default::default()).unwrap();
+        let mut image = Image::new("c".repeat(22), NodeId(1), Default::default()).unwrap();
         let node = Command::RegisterNode {
-            id: 1,
+            id: NodeId(1),
             host: "h".into(),
             port: 1,
             rack: None,

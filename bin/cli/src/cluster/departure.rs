@@ -8,6 +8,7 @@ use millrace_common::command::output::Output;
 use millrace_common::failure::Failure;
 use millrace_engine::api::{ClusterRequest, ClusterResponse, DepartureProgress};
 use millrace_meta::operations::Departure;
+use millrace_types::node_id::NodeId;
 use serde_json::json;
 use std::collections::BTreeSet;
 
@@ -74,7 +75,7 @@ pub fn replace(args: &ReplaceArgs) -> Result<(), Failure> {
     run(
         &args.removal.common,
         "replace",
-        args.by,
+        args.by.map(NodeId),
         args.removal.accept_data_loss,
     )
 }
@@ -82,10 +83,10 @@ pub fn replace(args: &ReplaceArgs) -> Result<(), Failure> {
 fn run(
     args: &Common,
     verb: &str,
-    successor: Option<i32>,
+    successor: Option<NodeId>,
     accepts_data_loss: bool,
 ) -> Result<(), Failure> {
-    let (mut cluster, node) = (args.bootstrap.cluster()?, args.node);
+    let (mut cluster, node) = (args.bootstrap.cluster()?, NodeId(args.node));
     if args.cancel {
         return cancel(&mut cluster, node, args.output);
     }
@@ -152,7 +153,7 @@ fn run(
 fn accept_data_loss(
     cluster: &mut Cluster,
     what: &str,
-    node: i32,
+    node: NodeId,
     output: Output,
     listed: &mut BTreeSet<String>,
 ) -> Result<(), Failure> {
@@ -186,7 +187,7 @@ fn accept_data_loss(
 fn start(
     cluster: &mut Cluster,
     what: &str,
-    node: i32,
+    node: NodeId,
     departure: Departure,
     output: Output,
 ) -> Result<(), Failure> {
@@ -226,7 +227,7 @@ fn pending(progress: DepartureProgress) -> Pending {
     }
 }
 
-fn cancel(cluster: &mut Cluster, node: i32, output: Output) -> Result<(), Failure> {
+fn cancel(cluster: &mut Cluster, node: NodeId, output: Output) -> Result<(), Failure> {
     let was_departing = operate::progress(cluster)?
         .departures
         .iter()

@@ -6,6 +6,7 @@ use millrace_common::command::output::{Output, json_lines};
 use millrace_common::failure::Failure;
 use millrace_engine::api::{ClusterRequest, ClusterResponse};
 use millrace_plumbing::time::parse_duration;
+use millrace_types::node_id::NodeId;
 use serde_json::json;
 use std::time::{Duration, Instant};
 
@@ -45,7 +46,7 @@ fn parse_wait(text: &str) -> Result<Duration, String> {
 pub fn run(args: &Args) -> Result<(), Failure> {
     let (mut cluster, node, began) = (args.bootstrap.cluster()?, args.node, Instant::now());
     let request = ClusterRequest::MayStop {
-        node,
+        node: NodeId(node),
         takes_permit: !args.dry_run,
     };
     let mut has_waited = false;

@@ -7,6 +7,7 @@ use millrace_common::command::output::Output;
 use millrace_common::failure::Failure;
 use millrace_engine::api::{ClusterProgress, ClusterRequest, ClusterResponse};
 use millrace_plumbing::byte_size::ByteSize;
+use millrace_types::node_id::NodeId;
 use millrace_wire::ErrorCode;
 use std::time::{Duration, Instant};
 
@@ -58,15 +59,15 @@ pub fn unexpected(response: &ClusterResponse) -> Failure {
     ))
 }
 
-pub fn node_list(nodes: &[i32]) -> String {
+pub fn node_list(nodes: &[impl ToString]) -> String {
     nodes
         .iter()
-        .map(i32::to_string)
+        .map(ToString::to_string)
         .collect::<Vec<_>>()
         .join(",")
 }
 
-pub fn without_room_text(nodes: &[i32]) -> String {
+pub fn without_room_text(nodes: &[NodeId]) -> String {
     format!(
         "Node(s) {} lack the disk space for their share of the replicas: the balancer keeps a tenth of a node's disks free, at most 20 GiB. \
          Add space, then run `millrace cluster balance`.",

@@ -207,7 +207,7 @@ fn validate(
                 ));
             } else if to[..position].contains(node) {
                 return reject(format!("include node {node} twice"));
-            } else if let Some(leaving) = departures.iter().find(|d| d.node == *node) {
+            } else if let Some(leaving) = departures.iter().find(|d| d.node.0 == *node) {
                 return reject(format!(
                     "include node {node}, which is {}",
                     leaving.departure.state(leaving.replicas_left)

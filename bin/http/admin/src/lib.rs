@@ -206,6 +206,7 @@ mod tests {
     use millrace_net::NetShared;
     use millrace_rt::fs::Space;
     use millrace_security::scram::new_keys;
+    use millrace_types::node_id::NodeId;
     use std::io::{Read, Write};
     use std::sync::LazyLock;
 
@@ -275,7 +276,7 @@ mod tests {
         fn authenticator(&self) -> &Authenticator {
             static WITHOUT_LISTENERS: LazyLock<Authenticator> = LazyLock::new(|| {
                 let runtime = start_monitor_thread().unwrap();
-                let monitor = Monitor::new(1, 2, 1 << 28, NetShared::new(2), runtime);
+                let monitor = Monitor::new(NodeId(1), 2, 1 << 28, NetShared::new(2), runtime);
                 Authenticator::new(Vec::new(), monitor)
             });
             &WITHOUT_LISTENERS

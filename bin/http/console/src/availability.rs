@@ -2,6 +2,7 @@
 
 use millrace_http_monitor::status::NodeStatus;
 use millrace_meta::{Image, PartitionMeta, Topic};
+use millrace_types::node_id::NodeId;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,18 +26,18 @@ pub struct PartitionCounts {
 
 pub struct Availability<'a> {
     image: &'a Image,
-    statuses: &'a BTreeMap<i32, NodeStatus>,
-    online: BTreeSet<i32>,
+    statuses: &'a BTreeMap<NodeId, NodeStatus>,
+    online: BTreeSet<NodeId>,
     is_isolated: bool,
 }
 
 impl<'a> Availability<'a> {
     /// `statuses` has the nodes that have responded.
-    pub fn new(image: &'a Image, statuses: &'a BTreeMap<i32, NodeStatus>) -> Availability<'a> {
+    pub fn new(image: &'a Image, statuses: &'a BTreeMap<NodeId, NodeStatus>) -> Availability<'a> {
         let is_isolated = statuses.get(&image.node_id).is_some_and(|own| own.isolated);
         // Without a quorum no node is fenced, so the metadata does not show which are offline.
         let is_online =
-            |node: &i32| image.is_alive(*node) && (!is_isolated || statuses.contains_key(node));
+            |node: &NodeId| image.is_alive(*node) && (!is_isolated || statuses.contains_key(node));
         let nodes = image.brokers.iter().map(|broker| broker.id);
         Availability {
             image,
@@ -46,7 +47,7 @@ impl<'a> Availability<'a> {
         }
     }
 
-    pub fn is_online(&self, node: i32) -> bool {
+    pub fn is_online(&self, node: NodeId) -> bool {
         self.online.contains(&node)
     }
 
@@ -67,7 +68,7 @@ impl<'a> Availability<'a> {
     }
 
     /// Also returns the number of partitions that each online node leads.
-    pub fn count(&self) -> (PartitionCounts, BTreeMap<i32, usize>) {
+    pub fn count(&self) -> (PartitionCounts, BTreeMap<NodeId, usize>) {
         let (mut counts, mut leaders) = (PartitionCounts::default(), BTreeMap::new());
         for topic in self.image.topics() {
             for meta in &topic.partitions {
@@ -93,7 +94,7 @@ impl<'a> Availability<'a> {
     }
 
     /// What to do about an offline node. Names only the commands that would succeed.
-    pub fn advice(&self, node: i32) -> String {
+    pub fn advice(&self, node: NodeId) -> String {
         let operations = &self.image.operations;
         if self.is_isolated {
             return "Start the node. No node can be replaced or removed until the metadata quorum has a majority again.".to_owned();
@@ -106,7 +107,7 @@ impl<'a> Availability<'a> {
         let targets = partitions
             .map(PartitionMeta::target)
             .filter(|to| to.contains(&node));
-        let needed = targets.map(<[i32]>::len).max().unwrap_or(0);
+        let needed = targets.map(<[NodeId]>::len).max().unwrap_or(0);
         let left = self
             .online
             .iter()

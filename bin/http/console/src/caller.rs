@@ -12,6 +12,7 @@ use millrace_meta::access::{Operation, Requester, Resource};
 use millrace_meta::{Image, Topic};
 use millrace_registry::Access;
 use millrace_types::PartitionId;
+use millrace_types::node_id::NodeId;
 use millrace_wire::Request;
 use millrace_wire::frame::{SIZE_PREFIX_BYTES, decode_response, encode_request};
 use std::net::IpAddr;
@@ -106,7 +107,7 @@ impl Caller {
             .ok_or_else(|| ApiError::not_found(format!("topic {name} does not exist")))
     }
 
-    pub fn leader(&self, id: PartitionId) -> ApiResult<i32> {
+    pub fn leader(&self, id: PartitionId) -> ApiResult<NodeId> {
         let name = || self.image.partition_name(id);
         let meta = self
             .image
@@ -119,15 +120,13 @@ impl Caller {
                 meta.replicas
             ))
         };
-        (meta.leader >= 0)
-            .then_some(meta.leader)
-            .ok_or_else(offline)
+        meta.leader_node().ok_or_else(offline)
     }
 
     /// Sends a Kafka request to a node, whose handler authorizes it.
     pub async fn kafka<R: Request>(
         &self,
-        node: i32,
+        node: NodeId,
         request: R,
         version: i16,
     ) -> ApiResult<R::Response> {

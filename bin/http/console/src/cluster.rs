@@ -13,6 +13,7 @@ use millrace_http_server::stream;
 use millrace_meta::access::Operation;
 use millrace_plumbing::host_port::HostPort;
 use millrace_plumbing::time::wall_ms;
+use millrace_types::node_id::NodeId;
 use serde::Serialize;
 use std::time::Duration;
 use tokio::time::MissedTickBehavior;
@@ -22,7 +23,7 @@ const BRIEF_SHARDS_MAX: usize = 256;
 
 #[derive(Serialize)]
 struct Node {
-    node: i32,
+    node: NodeId,
     address: String,
     rack: Option<String>,
     /// Whether the controller has not fenced the node.
@@ -50,7 +51,7 @@ struct Cluster {
 /// Which nodes and shards a response lists.
 #[derive(Clone, Copy)]
 struct Detail {
-    node: Option<i32>,
+    node: Option<NodeId>,
     is_brief: bool,
 }
 
@@ -58,7 +59,7 @@ impl Detail {
     fn parse(caller: &Caller, mut params: Params) -> ApiResult<Detail> {
         caller.require(Operation::Describe, CLUSTER)?;
         let node = params.parsed("node", "the ID of a node", |text| {
-            Some(caller.image.broker(text.parse().ok()?)?.id)
+            Some(caller.image.broker(NodeId(text.parse().ok()?))?.id)
         })?;
         let is_brief = params.flag("brief")?;
         params.finish().map(|()| Detail { node, is_brief })
@@ -169,7 +170,7 @@ const CONNECTION_COLUMNS: Columns<ConnectionRow> = &[
         Text(|row| row.connection.info.software.as_deref().unwrap_or("")),
     ),
     ("principal", Text(|row| &row.connection.info.principal)),
-    ("node", Number(|row| Some(row.connection.node.into()))),
+    ("node", Number(|row| Some(row.connection.node.0.into()))),
     (
         "connected_ms",
         Number(|row| Some(row.connection.info.connected_ms as f64)),
@@ -244,7 +245,7 @@ mod tests {
             "certificate_expiry": {}, "shards": Vec::from_iter((0..64).map(shard)),
         });
         Node {
-            node,
+            node: NodeId(node),
             address: String::new(),
             rack: None,
             online: true,
@@ -263,7 +264,7 @@ mod tests {
         for (size, only, is_brief, listed, shards) in [
             (30, None, true, 30, &[3, 7][..]),
             (30, None, false, 30, &all[..]),
-            (30, Some(2), true, 1, &all[..]),
+            (30, Some(NodeId(2)), true, 1, &all[..]),
             (4, None, true, 4, &all[..]),
         ] {
             let mut nodes = Vec::from_iter((1..=size).map(node));

@@ -5,6 +5,7 @@ use millrace_client::assignment::{self, Assignment, CONSUMER};
 use millrace_client::streams_groups::{STREAMS, active_partitions};
 use millrace_http_monitor::groups::{GroupLag, SHARE};
 use millrace_http_server::error::{ApiResult, check_code};
+use millrace_types::node_id::NodeId;
 use millrace_wire::Str;
 use millrace_wire::consumer_group_describe::ConsumerGroupDescribeRequest;
 use millrace_wire::describe_groups::DescribeGroupsRequest;
@@ -52,7 +53,7 @@ impl Member {
 }
 
 /// Assignments leave out the topics that the user may not describe.
-pub async fn members(caller: &Caller, node: i32, group: &GroupLag) -> ApiResult<Vec<Member>> {
+pub async fn members(caller: &Caller, node: NodeId, group: &GroupLag) -> ApiResult<Vec<Member>> {
     let ids = vec![Str::from(group.name.clone())];
     let mut members = match group.kind.as_str() {
         _ if group.members == 0 => Vec::new(),
@@ -73,7 +74,7 @@ fn assigned(topic: &Str, partitions: &[i32]) -> (String, BTreeSet<i32>) {
 
 async fn of_consumer_group(
     caller: &Caller,
-    node: i32,
+    node: NodeId,
     group_ids: Vec<Str>,
 ) -> ApiResult<Vec<Member>> {
     let request = ConsumerGroupDescribeRequest {
@@ -96,7 +97,11 @@ async fn of_consumer_group(
     Ok(members)
 }
 
-async fn of_share_group(caller: &Caller, node: i32, group_ids: Vec<Str>) -> ApiResult<Vec<Member>> {
+async fn of_share_group(
+    caller: &Caller,
+    node: NodeId,
+    group_ids: Vec<Str>,
+) -> ApiResult<Vec<Member>> {
     let request = ShareGroupDescribeRequest {
         group_ids,
         ..Default::default()
@@ -119,7 +124,7 @@ async fn of_share_group(caller: &Caller, node: i32, group_ids: Vec<Str>) -> ApiR
 
 async fn of_streams_group(
     caller: &Caller,
-    node: i32,
+    node: NodeId,
     group_ids: Vec<Str>,
 ) -> ApiResult<Vec<Member>> {
     let request = StreamsGroupDescribeRequest {
@@ -159,7 +164,11 @@ async fn of_streams_group(
     Ok(members)
 }
 
-async fn of_classic_group(caller: &Caller, node: i32, groups: Vec<Str>) -> ApiResult<Vec<Member>> {
+async fn of_classic_group(
+    caller: &Caller,
+    node: NodeId,
+    groups: Vec<Str>,
+) -> ApiResult<Vec<Member>> {
     let request = DescribeGroupsRequest {
         groups,
         ..Default::default()

@@ -11,6 +11,7 @@ use millrace_http_server::error::{ApiError, ApiResult, check_code, respond};
 use millrace_http_server::input::Params;
 use millrace_http_server::position::take_position;
 use millrace_meta::access::{Operation, Resource};
+use millrace_types::node_id::NodeId;
 use millrace_types::{PartitionId, base64url};
 use millrace_wire::alter_share_group_offsets::{
     AlterShareGroupOffsetsRequest, AlterShareOffset, AlterShareOffsetsTopic,
@@ -58,7 +59,7 @@ fn committed(group: &GroupLag) -> BTreeMap<(&str, i32), i64> {
         .collect()
 }
 
-async fn active_members(caller: &Caller, node: i32, group: &GroupLag) -> ApiResult<Vec<String>> {
+async fn active_members(caller: &Caller, node: NodeId, group: &GroupLag) -> ApiResult<Vec<String>> {
     let members = super::group_members::members(caller, node, group).await?;
     Ok(members
         .iter()
@@ -262,7 +263,7 @@ pub async fn apply(mut caller: Caller, name: &str, mut plan: Plan) -> ApiResult<
 }
 
 /// Clients take a committed offset of -1 for none. Unlike OffsetDelete, that keeps an undo in one atomic write.
-async fn commit(caller: &Caller, node: i32, group: &str, plan: &Plan) -> ApiResult<Vec<i16>> {
+async fn commit(caller: &Caller, node: NodeId, group: &str, plan: &Plan) -> ApiResult<Vec<i16>> {
     let (mut offsets, mut epochs) = (GroupOffsets::new(), BTreeMap::new());
     for change in &plan.offsets {
         let place = (change.topic.clone(), change.partition);
@@ -281,7 +282,12 @@ async fn commit(caller: &Caller, node: i32, group: &str, plan: &Plan) -> ApiResu
         .collect())
 }
 
-async fn alter_share(caller: &Caller, node: i32, group: &str, plan: &Plan) -> ApiResult<Vec<i16>> {
+async fn alter_share(
+    caller: &Caller,
+    node: NodeId,
+    group: &str,
+    plan: &Plan,
+) -> ApiResult<Vec<i16>> {
     let mut request = AlterShareGroupOffsetsRequest {
         group_id: group.to_owned().into(),
         topics: Vec::new(),

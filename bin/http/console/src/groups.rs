@@ -12,6 +12,7 @@ use millrace_http_server::input::Params;
 use millrace_meta::access::{Operation, Resource};
 use millrace_meta::stop_check::Names;
 use millrace_types::PartitionId;
+use millrace_types::node_id::NodeId;
 use millrace_wire::delete_groups::DeleteGroupsRequest;
 use millrace_wire::offset_delete::{
     OffsetDeleteRequest, OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
@@ -35,7 +36,7 @@ struct GroupRow {
     lag_per_second: Option<f64>,
     last_commit_ms: Option<i64>,
     members: usize,
-    coordinator: i32,
+    coordinator: NodeId,
     topics: Vec<TopicRow>,
 }
 
@@ -49,7 +50,7 @@ struct TopicRow {
 }
 
 impl GroupRow {
-    fn of(coordinator: i32, group: &GroupLag) -> GroupRow {
+    fn of(coordinator: NodeId, group: &GroupLag) -> GroupRow {
         let topics = group.topics.iter().map(|own| TopicRow {
             topic: own.topic.clone(),
             lag: own.lag,
@@ -115,7 +116,10 @@ fn partial_lag_warning<'a>(groups: impl IntoIterator<Item = &'a GroupLag>) -> Op
 }
 
 /// The groups that the user may describe, each with its coordinator, and why some may be missing.
-pub async fn visible(caller: &Caller, request: GetGroups) -> (Vec<(i32, GroupLag)>, Vec<String>) {
+pub async fn visible(
+    caller: &Caller,
+    request: GetGroups,
+) -> (Vec<(NodeId, GroupLag)>, Vec<String>) {
     let responses = caller.monitor.call_all(&caller.image, request).await;
     let (mut groups, mut warnings) = (BTreeMap::new(), responses.warnings());
     for (node, coordinated) in responses.by_node {
@@ -177,7 +181,7 @@ fn missing(name: &str) -> ApiError {
     ApiError::not_found(format!("group {name} does not exist"))
 }
 
-fn coordinator(caller: &Caller, name: &str) -> ApiResult<i32> {
+fn coordinator(caller: &Caller, name: &str) -> ApiResult<NodeId> {
     let topic = caller
         .image
         .topic(GROUP_TOPIC)
@@ -189,7 +193,11 @@ fn coordinator(caller: &Caller, name: &str) -> ApiResult<i32> {
 }
 
 /// A group's coordinator, and the group with all of its topics, visible or not.
-pub async fn find(caller: &Caller, name: &str, with_seconds: bool) -> ApiResult<(i32, GroupLag)> {
+pub async fn find(
+    caller: &Caller,
+    name: &str,
+    with_seconds: bool,
+) -> ApiResult<(NodeId, GroupLag)> {
     caller.require(Operation::Describe, (Resource::Group, name))?;
     let node = coordinator(caller, name)?;
     let mut found = caller

@@ -10,6 +10,7 @@ use millrace_http_server::input::Params;
 use millrace_meta::access::Operation;
 use millrace_plumbing::time::parse_duration;
 use millrace_plumbing::time::wall_ms;
+use millrace_types::node_id::NodeId;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,7 +23,7 @@ struct History {
     /// For each point, whether it may lack the share of a node that is offline or has started since.
     partial: Vec<bool>,
     /// When each of the nodes that are missing from the series went offline, if that is known.
-    offline_since_ms: BTreeMap<i32, i64>,
+    offline_since_ms: BTreeMap<NodeId, i64>,
     warnings: BTreeSet<String>,
 }
 
@@ -30,7 +31,7 @@ async fn merged(
     caller: &Caller,
     mut params: Params,
     keys: Vec<SeriesKey>,
-    node: Option<i32>,
+    node: Option<NodeId>,
 ) -> ApiResult {
     let seconds = |text: &str| {
         u32::try_from(parse_duration(text)? / 1_000)
@@ -81,7 +82,7 @@ async fn merged(
             *is_partial |= (1..responses.by_node.len() + responses.failures.len()).contains(&known);
         }
         history.warnings.extend(responses.warnings());
-        let since = |node: &i32| {
+        let since = |node: &NodeId| {
             Some((
                 *node,
                 caller.monitor.offline_since_ms(&caller.image, *node)?,
@@ -114,7 +115,7 @@ async fn merged(
 pub async fn of_cluster(caller: Caller, mut params: Params) -> ApiResult {
     caller.require(Operation::Describe, CLUSTER)?;
     let node = params.parsed("node", "the ID of a node", |text| {
-        Some(caller.image.broker(text.parse().ok()?)?.id)
+        Some(caller.image.broker(NodeId(text.parse().ok()?))?.id)
     })?;
     let peer = node.and_then(|node| caller.image.broker(node)?.peer.as_ref());
     let shards = peer.map_or(caller.monitor.shards.count(), |peer| peer.shards as usize);

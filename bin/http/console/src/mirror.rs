@@ -4,12 +4,13 @@ use super::caller::Caller;
 use millrace_engine::mirror::status::MirroringStatus;
 use millrace_http_monitor::mirror::GetMirrorProblems;
 use millrace_http_monitor::status::NodeStatus;
+use millrace_types::node_id::NodeId;
 use std::collections::BTreeMap;
 
 /// A sentence for each mirror that has a problem on any node, and the warnings of the nodes that did not respond.
 pub async fn problems(
     caller: &Caller,
-    statuses: &BTreeMap<i32, NodeStatus>,
+    statuses: &BTreeMap<NodeId, NodeStatus>,
 ) -> (Vec<String>, Vec<String>) {
     let has_problems =
         |status: &NodeStatus| status.mirroring.is_some_and(|summary| summary.problems > 0);

@@ -3,13 +3,17 @@
 use super::caller::{CLUSTER, Caller};
 use millrace_http_server::error::{ApiError, ApiResult, check_code, respond};
 use millrace_meta::access::Operation;
+use millrace_types::node_id::NodeId;
 use millrace_wire::config_codes::{resource, source};
 use millrace_wire::describe_configs::{DescribeConfigsRequest, DescribeConfigsResource};
 use serde_json::json;
 
 pub async fn describe(caller: Caller, node: &str) -> ApiResult {
     caller.require(Operation::DescribeConfigs, CLUSTER)?;
-    let broker = node.parse().ok().and_then(|id| caller.image.broker(id));
+    let broker = node
+        .parse()
+        .ok()
+        .and_then(|id| caller.image.broker(NodeId(id)));
     let id = broker
         .ok_or_else(|| ApiError::not_found(format!("node {node} does not exist")))?
         .id;

@@ -102,7 +102,7 @@ pub async fn replicate(
         .zip(&plan)
         .map(|(partition_index, replicas)| ReassignablePartition {
             partition_index,
-            replicas: Some(replicas.clone()),
+            replicas: Some(replicas.iter().map(|node| node.0).collect()),
         });
     let topics = vec![ReassignableTopic {
         name: name.to_owned().into(),

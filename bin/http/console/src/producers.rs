@@ -8,6 +8,7 @@ use millrace_http_monitor::replicas::by_leader;
 use millrace_http_server::error::{ApiResult, check_code};
 use millrace_http_server::input::Params;
 use millrace_meta::access::Operation;
+use millrace_types::node_id::NodeId;
 use millrace_wire::describe_producers::{DescribeProducersRequest, TopicRequest};
 use millrace_wire::list_transactions::ListTransactionsRequest;
 use serde::Serialize;
@@ -45,7 +46,7 @@ const COLUMNS: Columns<Producer> = &[
 
 async fn of_leader(
     caller: &Caller,
-    node: i32,
+    node: NodeId,
     topic: &str,
     partition_indexes: Vec<i32>,
 ) -> ApiResult<Vec<Producer>> {
@@ -80,7 +81,7 @@ async fn of_leader(
 
 async fn transactional_ids(
     caller: &Caller,
-    node: i32,
+    node: NodeId,
     producers: &BTreeSet<i64>,
 ) -> ApiResult<Vec<(i64, String)>> {
     let request = ListTransactionsRequest {

@@ -16,6 +16,7 @@ use millrace_net::UnsupportedClient;
 use millrace_plumbing::byte_size::ByteSize;
 use millrace_plumbing::time::time_text;
 use millrace_plumbing::time::wall_ms;
+use millrace_types::node_id::NodeId;
 use serde::Serialize;
 use serde_json::json;
 use std::cmp::Reverse;
@@ -47,7 +48,7 @@ struct NamedPartition {
 struct Risk {
     severity: Severity,
     kind: &'static str,
-    node: Option<i32>,
+    node: Option<NodeId>,
     group: Option<String>,
     /// When the node went offline, if that is known.
     since_ms: Option<i64>,
@@ -76,7 +77,7 @@ impl Risk {
     fn of_node(
         severity: Severity,
         kind: &'static str,
-        node: i32,
+        node: NodeId,
         state: &str,
         advice: &str,
     ) -> Risk {
@@ -93,7 +94,7 @@ impl Risk {
 struct Affected {
     count: usize,
     named: Vec<NamedPartition>,
-    nodes: BTreeSet<i32>,
+    nodes: BTreeSet<NodeId>,
 }
 
 impl Affected {
@@ -102,7 +103,7 @@ impl Affected {
         caller: &Caller,
         topic: &str,
         partition: i32,
-        nodes: impl IntoIterator<Item = &'a i32>,
+        nodes: impl IntoIterator<Item = &'a NodeId>,
     ) {
         self.count += 1;
         self.nodes.extend(nodes);
@@ -122,7 +123,7 @@ impl Affected {
         state: &str,
         advice: &str,
     ) -> Option<Risk> {
-        let nodes = Vec::from_iter(self.nodes.iter().map(i32::to_string)).join(", ");
+        let nodes = Vec::from_iter(self.nodes.iter().map(NodeId::to_string)).join(", ");
         let nodes = format!(
             "{} {nodes}",
             if self.nodes.len() == 1 {
@@ -149,7 +150,7 @@ impl Affected {
     }
 }
 
-fn node_risks(node: i32, status: &NodeStatus, risks: &mut Vec<Risk>) {
+fn node_risks(node: NodeId, status: &NodeStatus, risks: &mut Vec<Risk>) {
     let mut add = |severity, kind, state: &str, advice: &str| {
         risks.push(Risk::of_node(severity, kind, node, state, advice))
     };
@@ -275,7 +276,7 @@ fn node_risks(node: i32, status: &NodeStatus, risks: &mut Vec<Risk>) {
     }
 }
 
-fn group_risks(mut groups: Vec<(i32, GroupLag)>, risks: &mut Vec<Risk>) {
+fn group_risks(mut groups: Vec<(NodeId, GroupLag)>, risks: &mut Vec<Risk>) {
     const KIND: &str = "records_deleted_unread";
     let advice = "Raise the topic's retention, or add consumers. Reset the offsets of a stopped group, or delete an abandoned one.";
     groups.retain(|(_, group)| group.deleted_unread() > Some(0));
@@ -331,7 +332,7 @@ fn client_risks(mut clients: Vec<UnsupportedClient>, risks: &mut Vec<Risk>) {
 /// The warnings of `millrace cluster status`.
 fn configuration_risks(
     caller: &Caller,
-    mut reports: BTreeMap<i32, NodeReport>,
+    mut reports: BTreeMap<NodeId, NodeReport>,
     risks: &mut Vec<Risk>,
 ) {
     let (image, [mut unreplicated, mut single_ack]) = (&caller.image, <[Affected; 2]>::default());
@@ -393,7 +394,7 @@ pub async fn list(caller: Caller) -> ApiResult {
         monitor.call_all(image, GetTopicTotals { only_faulty: true })
     );
     let availability = Availability::new(image, &statuses.by_node);
-    let is_online = |node: &i32| availability.is_online(*node);
+    let is_online = |node: &NodeId| availability.is_online(*node);
     let [
         mut offline,
         mut below_minimum,
@@ -434,7 +435,7 @@ pub async fn list(caller: Caller) -> ApiResult {
                 .for_each(|index| corrupt.add(&caller, topic, *index, [node]));
         }
     }
-    let behind: Vec<i32> = below_minimum
+    let behind: Vec<NodeId> = below_minimum
         .nodes
         .union(&under_replicated.nodes)
         .copied()

@@ -4,6 +4,7 @@ use super::caller::Caller;
 use millrace_http_monitor::status::NodeStatus;
 use millrace_http_monitor::tier::GetTier;
 use millrace_tier::status::TopicStatus;
+use millrace_types::node_id::NodeId;
 use serde::Serialize;
 use std::collections::BTreeMap;
 
@@ -39,7 +40,10 @@ pub async fn figures(caller: &Caller, topic: &str, partitions: usize) -> Option<
 }
 
 /// The first problem of each node that has any.
-pub async fn problems(caller: &Caller, statuses: &BTreeMap<i32, NodeStatus>) -> Vec<(i32, String)> {
+pub async fn problems(
+    caller: &Caller,
+    statuses: &BTreeMap<NodeId, NodeStatus>,
+) -> Vec<(NodeId, String)> {
     let nodes = statuses
         .iter()
         .filter(|(_, status)| status.tier_problems > Some(0))

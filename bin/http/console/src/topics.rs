@@ -250,9 +250,9 @@ pub async fn describe(mut caller: Caller, name: &str) -> ApiResult {
                 summary: PartitionSummary {
                     topic: topic.name.clone(),
                     partition,
-                    leader: (meta.leader >= 0).then_some(meta.leader),
-                    replicas: meta.replicas.clone(),
-                    isr: meta.isr.clone(),
+                    leader: meta.leader_node().map(|node| node.0),
+                    replicas: meta.replicas.iter().map(|node| node.0).collect(),
+                    isr: meta.isr.iter().map(|node| node.0).collect(),
                     log_start_offset: leader.map(|state| state.log_start),
                     log_end_offset: leader.map(|state| state.high_watermark),
                     size_bytes: leader.map(|state| state.bytes),

@@ -9,6 +9,7 @@ use millrace_http_server::error::ApiResult;
 use millrace_http_server::input::Params;
 use millrace_meta::access::Operation;
 use millrace_net::UnsupportedClient;
+use millrace_types::node_id::NodeId;
 use serde::Serialize;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashSet};
@@ -16,7 +17,7 @@ use std::collections::{BTreeMap, HashSet};
 /// The most recent first, each once, and the warnings of the nodes that did not respond.
 pub async fn collect(
     caller: &Caller,
-    statuses: &BTreeMap<i32, NodeStatus>,
+    statuses: &BTreeMap<NodeId, NodeStatus>,
 ) -> (Vec<UnsupportedClient>, Vec<String>) {
     let nodes = statuses
         .iter()

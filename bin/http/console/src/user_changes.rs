@@ -104,7 +104,7 @@ pub async fn delete(caller: Caller, name: &str) -> ApiResult<Value> {
 /// Returns the reason if they must stay.
 async fn remove_acls_and_quotas(caller: &Caller, name: &str) -> ApiResult<Option<&'static str>> {
     let node = caller.monitor.node;
-    let request = user_deletion::describe_node(node);
+    let request = user_deletion::describe_node(node.0);
     for result in caller.kafka(node, request, 4).await?.results {
         check_code(result.error_code, result.error_message.as_ref())?;
         if let Some(reason) = user_deletion::reason_to_keep(name, &result.configs) {

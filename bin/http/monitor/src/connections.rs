@@ -4,6 +4,7 @@ use super::peers::{Handling, NodeRequest};
 use super::{Monitor, lock};
 use millrace_net::{ConnectionInfo, UnsupportedClient};
 use millrace_plumbing::time::wall_ms;
+use millrace_types::node_id::NodeId;
 use millrace_wire::ErrorCode;
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
@@ -26,7 +27,7 @@ pub(super) struct PreviousCounts(HashMap<(SocketAddr, i64), [Counts; 2]>);
 
 #[derive(Serialize, Deserialize)]
 pub struct Connection {
-    pub node: i32,
+    pub node: NodeId,
     #[serde(flatten)]
     pub info: ConnectionInfo,
     /// Kafka's name of the error code.

@@ -31,6 +31,7 @@ use millrace_meta::Image;
 use millrace_net::{Gateway, NetShared};
 use millrace_plumbing::time::wall_ms;
 use millrace_rt::Class;
+use millrace_types::node_id::NodeId;
 use serde::{Deserialize, Serialize};
 use shards::ShardPool;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -45,7 +46,7 @@ const SHARD_TIMEOUT: Duration = Duration::from_millis(800);
 pub struct Unavailable(pub String);
 
 pub struct Monitor {
-    pub node: i32,
+    pub node: NodeId,
     pub started_ms: i64,
     started: Instant,
     memory_bytes: u64,
@@ -74,7 +75,7 @@ pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl Monitor {
     pub fn new(
-        node: i32,
+        node: NodeId,
         shards: usize,
         memory_bytes: u64,
         net: Arc<NetShared>,

@@ -6,19 +6,25 @@ use super::{Monitor, lock};
 use millrace_meta::Image;
 use millrace_plumbing::time::wall_ms;
 use millrace_rt::Class;
+use millrace_types::node_id::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 #[derive(Default)]
 pub(super) struct Outages {
     /// The nodes that were online at the latest observation.
-    online: BTreeSet<i32>,
+    online: BTreeSet<NodeId>,
     /// Lacks the nodes that have been offline since this node started.
-    since_ms: BTreeMap<i32, i64>,
+    since_ms: BTreeMap<NodeId, i64>,
 }
 
 impl Outages {
-    fn observe(&mut self, online: BTreeSet<i32>, image_has: impl Fn(i32) -> bool, now_ms: i64) {
+    fn observe(
+        &mut self,
+        online: BTreeSet<NodeId>,
+        image_has: impl Fn(NodeId) -> bool,
+        now_ms: i64,
+    ) {
         let gone = self.online.difference(&online);
         self.since_ms.extend(gone.map(|node| (*node, now_ms)));
         self.since_ms
@@ -29,7 +35,7 @@ impl Outages {
 
 impl Monitor {
     /// Since when a node that is offline has been so; `None` if this node has started since and the controller has no record.
-    pub fn offline_since_ms(&self, image: &Image, node: i32) -> Option<i64> {
+    pub fn offline_since_ms(&self, image: &Image, node: NodeId) -> Option<i64> {
         let recorded = image.operations.outages.get(&node);
         recorded
             .map(|outage| outage.since_ms)
@@ -70,8 +76,12 @@ mod tests {
     fn outage_lasts_from_its_first_observation_until_the_node_returns_or_is_removed() {
         let mut outages = Outages::default();
         let mut observe = |online: &[i32], nodes: i32, now_ms| {
-            outages.observe(online.iter().copied().collect(), |id| id <= nodes, now_ms);
-            Vec::from_iter(outages.since_ms.clone())
+            outages.observe(
+                online.iter().copied().map(NodeId).collect(),
+                |id| id.0 <= nodes,
+                now_ms,
+            );
+            Vec::from_iter(outages.since_ms.iter().map(|(node, ms)| (node.0, *ms)))
         };
         assert_eq!(observe(&[1, 2, 3], 4, 10), [], "node 4 was never online");
         assert_eq!(observe(&[1, 2], 4, 20), [(3, 20)]);

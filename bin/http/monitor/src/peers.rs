@@ -8,11 +8,11 @@ use super::{
     status, tier,
 };
 use futures_util::future::{BoxFuture, Either, join_all, select};
-use millrace_base::node_id::NodeId;
 use millrace_engine::api::{Broker, RelayHandler};
 use millrace_meta::Image;
 use millrace_rt::{self as rt, Class};
 use millrace_types::limits::PEER_FRAME_BYTES_MAX;
+use millrace_types::node_id::NodeId;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::cell::{Cell, RefCell};
@@ -39,8 +39,8 @@ pub trait NodeRequest: Serialize + DeserializeOwned + Send + 'static {
 
 /// The outcome of requests to several nodes.
 pub struct Responses<T> {
-    pub by_node: BTreeMap<i32, T>,
-    pub failures: BTreeMap<i32, Unavailable>,
+    pub by_node: BTreeMap<NodeId, T>,
+    pub failures: BTreeMap<NodeId, Unavailable>,
 }
 
 impl<T> Responses<T> {
@@ -53,7 +53,7 @@ impl<T> Responses<T> {
 impl Monitor {
     pub async fn call<Q: NodeRequest>(
         self: &Arc<Self>,
-        node: i32,
+        node: NodeId,
         request: Q,
     ) -> Result<Q::Response, Unavailable> {
         let response = if node == self.node {
@@ -74,7 +74,7 @@ impl Monitor {
 
     async fn relay<Q: NodeRequest>(
         self: Arc<Self>,
-        node: i32,
+        node: NodeId,
         request: Q,
     ) -> Result<Q::Response, Unavailable> {
         let text = format!(
@@ -93,8 +93,7 @@ impl Monitor {
                 {
                     return Err("is offline".to_owned());
                 }
-                let response =
-                    rt::timeout(Q::TIMEOUT, engine.monitoring.relay(NodeId(node), text)).await;
+                let response = rt::timeout(Q::TIMEOUT, engine.monitoring.relay(node, text)).await;
                 match response {
                     Some(Ok(Some(text))) => Ok(text),
                     Some(Err(error)) => Err(format!("does not respond: {error}")),
@@ -115,7 +114,7 @@ impl Monitor {
 
     pub async fn call_each<Q: NodeRequest>(
         self: &Arc<Self>,
-        requests: BTreeMap<i32, Q>,
+        requests: BTreeMap<NodeId, Q>,
     ) -> Responses<Q::Response> {
         let calls = requests
             .into_iter()

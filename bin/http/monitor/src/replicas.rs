@@ -7,6 +7,7 @@ use millrace_engine::api::ReplicaStatus;
 use millrace_meta::Image;
 use millrace_rt::{self as rt, Class};
 use millrace_types::PartitionId;
+use millrace_types::node_id::NodeId;
 use millrace_types::owner::shard_of;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -41,10 +42,13 @@ pub struct TopicTotals {
 pub fn by_leader<T>(
     image: &Image,
     items: impl IntoIterator<Item = (PartitionId, T)>,
-) -> BTreeMap<i32, Vec<T>> {
-    let mut grouped = BTreeMap::<i32, Vec<T>>::new();
+) -> BTreeMap<NodeId, Vec<T>> {
+    let mut grouped = BTreeMap::<NodeId, Vec<T>>::new();
     for (id, item) in items {
-        if let Some(meta) = image.partition(id).filter(|meta| meta.leader >= 0) {
+        if let Some(meta) = image
+            .partition(id)
+            .filter(|meta| meta.leader != NodeId::NONE)
+        {
             grouped.entry(meta.leader).or_default().push(item);
         }
     }
@@ -120,7 +124,7 @@ impl Monitor {
     pub async fn bytes_to_replicate(
         self: &Arc<Self>,
         image: &Image,
-        node: i32,
+        node: NodeId,
     ) -> Result<u64, Unavailable> {
         let mut ids = Vec::new();
         for topic in image.summary().unsettled_topics() {

@@ -5,6 +5,7 @@ use super::nodes::Cluster;
 use millrace_engine::api::{ClusterProgress, ClusterRequest, ClusterResponse};
 use millrace_meta::operations::Departure;
 use millrace_rt as rt;
+use millrace_types::node_id::NodeId;
 use millrace_wire::alter_partition_reassignments::{
     AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
 };
@@ -14,7 +15,7 @@ use std::time::Duration;
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 const ATTEMPTS_MAX: usize = 100;
 
-pub const fn departure(removes: bool, successor: Option<i32>) -> Departure {
+pub const fn departure(removes: bool, successor: Option<NodeId>) -> Departure {
     Departure {
         removes,
         successor,
@@ -24,10 +25,10 @@ pub const fn departure(removes: bool, successor: Option<i32>) -> Departure {
 
 /// Sends one request to `node`; `None` cancels the reassignment. Returns the partition's error code, or `None` without a response.
 pub async fn reassign_via(
-    node: i32,
+    node: NodeId,
     topic: &str,
     index: i32,
-    replicas: Option<&[i32]>,
+    replicas: Option<&[NodeId]>,
 ) -> Option<i16> {
     let request = AlterPartitionReassignmentsRequest {
         timeout_ms: 0,
@@ -35,7 +36,7 @@ pub async fn reassign_via(
             name: topic.to_string().into(),
             partitions: vec![ReassignablePartition {
                 partition_index: index,
-                replicas: replicas.map(<[i32]>::to_vec),
+                replicas: replicas.map(|nodes| nodes.iter().map(|node| node.0).collect()),
             }],
         }],
         ..Default::default()
@@ -45,7 +46,7 @@ pub async fn reassign_via(
 }
 
 /// Sends one request to `node`.
-pub async fn manage_via(node: i32, request: &ClusterRequest) -> Result<ClusterResponse, String> {
+pub async fn manage_via(node: NodeId, request: &ClusterRequest) -> Result<ClusterResponse, String> {
     let request = ManageClusterRequest {
         request: serde_json::to_string(request)
             .expect("plain data serialises")

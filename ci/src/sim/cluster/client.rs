@@ -8,6 +8,7 @@ use crate::sim::wire::{Conn, ConnectionLost};
 use bytes::Bytes;
 use millrace_records::BatchHeader;
 use millrace_rt as rt;
+use millrace_types::node_id::NodeId;
 use millrace_wire::batch::BatchBuilder;
 use millrace_wire::compress::Compression;
 use millrace_wire::create_topics::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
@@ -66,9 +67,9 @@ pub const LARGE_VALUE_BYTES: usize = 34_000;
 pub struct Client {
     pub topic: &'static str,
     /// The nodes that are asked for metadata.
-    pub bootstrap: &'static [i32],
-    conns: BTreeMap<i32, Conn>,
-    leaders: BTreeMap<i32, i32>,
+    pub bootstrap: &'static [NodeId],
+    conns: BTreeMap<NodeId, Conn>,
+    leaders: BTreeMap<i32, NodeId>,
     /// The newest leader epoch of each partition: a node that was away may name an older one.
     epochs: BTreeMap<i32, i32>,
     /// The number of requests that a coordinator may have executed without confirming them.
@@ -98,7 +99,7 @@ impl Client {
 
     pub async fn call<R: Request>(
         &mut self,
-        node: i32,
+        node: NodeId,
         request: &R,
         version: i16,
     ) -> Result<R::Response, ConnectionLost> {
@@ -160,7 +161,7 @@ impl Client {
     }
 
     /// The leader of a partition, as some node says.
-    async fn leader(&mut self, index: i32) -> Option<i32> {
+    async fn leader(&mut self, index: i32) -> Option<NodeId> {
         if let Some(known) = self.leaders.get(&index) {
             return Some(*known);
         }
@@ -183,7 +184,7 @@ impl Client {
                     continue;
                 }
                 *newest = partition.leader_epoch;
-                self.leaders.insert(at, partition.leader_id);
+                self.leaders.insert(at, NodeId(partition.leader_id));
             }
             if let Some(leader) = self.leaders.get(&index) {
                 return Some(*leader);
@@ -298,7 +299,7 @@ impl Client {
     }
 
     /// Asks for a leader that need not be in sync; the code of the answer.
-    pub async fn elect_unclean(&mut self, node: i32, index: i32) -> i16 {
+    pub async fn elect_unclean(&mut self, node: NodeId, index: i32) -> i16 {
         let request = ElectLeadersRequest {
             election_type: 1,
             topic_partitions: Some(vec![TopicPartitions {
@@ -330,10 +331,10 @@ impl Client {
                 continue;
             };
             if found.error_code != 0 {
-                tracing::debug!(group, node, code = found.error_code, "knows no coordinator");
+                tracing::debug!(group, %node, code = found.error_code, "knows no coordinator");
                 continue;
             }
-            match self.call(found.node_id, request, version).await {
+            match self.call(NodeId(found.node_id), request, version).await {
                 Ok(response) if error_of(&response) == 0 => return response,
                 Ok(response) => {
                     let code = error_of(&response);

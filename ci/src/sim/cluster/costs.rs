@@ -9,6 +9,7 @@ use millrace_engine::api::{OverheadKind, ShardMetrics};
 use millrace_meta::{Command, ConfigEdit};
 use millrace_rt as rt;
 use millrace_rt::sim::{CrashPolicy, Sim, SimConfig};
+use millrace_types::node_id::NodeId;
 use millrace_wire::batch::BatchBuilder;
 use millrace_wire::compress::Compression;
 use millrace_wire::record::Record;
@@ -20,7 +21,7 @@ const BATCHES_PER_MIB: u64 = (1 << 20) / BATCH_BYTES as u64;
 const INGEST_MIB: u64 = 8;
 /// For writeback, and for the periodic measurement of memory.
 const SETTLE: Duration = Duration::from_secs(2);
-const FAILING_NODE: i32 = 3;
+const FAILING_NODE: NodeId = NodeId(3);
 /// A count may exceed its proportional share by this much, as the sizes divide unevenly among nodes, shards and journal files.
 const TOLERANCE_PERCENT: u64 = 20;
 const MEMORY: &str = "KiB of memory";
@@ -167,10 +168,10 @@ async fn compact(cluster: &Cluster) -> Result<(), String> {
         id: image.topic(COMPACTED).ok_or("the topic is missing")?.id,
         edit: ConfigEdit::set([("cleanup.policy".to_string(), Some("compact".to_string()))]),
     };
-    let metadata = cluster.broker(1).metadata;
-    let changed = cluster
-        .sim
-        .spawn_on(machine(1), async move { metadata.propose(command).await });
+    let metadata = cluster.broker(NodeId(1)).metadata;
+    let changed = cluster.sim.spawn_on(machine(NodeId(1)), async move {
+        metadata.propose(command).await
+    });
     changed
         .outcome()
         .await

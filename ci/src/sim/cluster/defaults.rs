@@ -11,6 +11,7 @@ use crate::sim::invariants::{Check, Violation, liveness};
 use crate::sim::seeds::Rng;
 use millrace_rt::sim::{CrashPolicy, Sim, SimConfig};
 use millrace_rt::{self as rt, Class};
+use millrace_types::node_id::NodeId;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
@@ -37,8 +38,8 @@ impl Fault {
         Fault::BrokenLink,
     ];
 
-    async fn inject(self, cluster: &Cluster, node: i32, victim: i32) -> Check {
-        tracing::info!(node, fault = ?self, "run: injecting a fault");
+    async fn inject(self, cluster: &Cluster, node: NodeId, victim: NodeId) -> Check {
+        tracing::info!(%node, fault = ?self, "run: injecting a fault");
         match self {
             Fault::FullDisk => {
                 let disk = cluster.sim.disk_of(machine(node));
@@ -56,7 +57,7 @@ impl Fault {
     }
 }
 
-fn heal(cluster: &Cluster, node: i32, victim: i32) {
+fn heal(cluster: &Cluster, node: NodeId, victim: NodeId) {
     let disk = cluster.sim.disk_of(machine(node));
     disk.set_capacity(SimConfig::default().disk_bytes);
     delay_disk(cluster, node, Duration::ZERO);
@@ -143,7 +144,9 @@ async fn start_all(cluster: &Cluster) -> Check {
 async fn await_three_copies(cluster: &Cluster) -> Check {
     let has_three = |index| {
         let partition = cluster.partition(TOPIC, index);
-        partition.is_some_and(|p| p.leader >= 0 && p.isr.len() == 3 && p.reassignment.is_none())
+        partition.is_some_and(|p| {
+            p.leader != NodeId::NONE && p.isr.len() == 3 && p.reassignment.is_none()
+        })
     };
     let is_complete = || (0..PARTITIONS as usize).all(has_three);
     if cluster.until(is_complete).await && cluster.has_all_voters().await {
@@ -177,7 +180,7 @@ async fn execute(cluster: &Cluster, plan: &Plan, producer: &Rc<Producer>, rng: &
             // The longest pause exceeds `replica.lag.time.max.ms`.
             rt::sleep(Duration::from_secs(rng.pick(&[5, 8, 40]))).await;
         }
-        tracing::info!(node = victim, "run: destroying a disk");
+        tracing::info!(node = %victim, "run: destroying a disk");
         cluster.kill(victim, CrashPolicy::Process);
         cluster.take_disk(victim);
         for node in others {

@@ -18,6 +18,7 @@ use millrace_meta::PartitionMeta;
 use millrace_rt as rt;
 use millrace_rt::sim::{CrashPolicy, Sim, SimConfig, Unsynced};
 use millrace_types::PartitionId;
+use millrace_types::node_id::NodeId;
 use millrace_wire::alter_replica_log_dirs::{
     AlterReplicaLogDir, AlterReplicaLogDirTopic, AlterReplicaLogDirsRequest,
 };
@@ -28,24 +29,24 @@ use std::time::Duration;
 
 const DISK: &str = "/disk2";
 const TXN_STATE: &str = "__transaction_state";
-const NODE: i32 = 1;
+const NODE: NodeId = NodeId(1);
 const PRODUCER: i64 = 2;
 const COORDINATOR_NOT_AVAILABLE: i16 = 15;
 const KAFKA_STORAGE_ERROR: i16 = 56;
 
-fn add_disk(cluster: &Cluster, node: i32) {
+fn add_disk(cluster: &Cluster, node: NodeId) {
     let disk = cluster.sim.disk_of(machine(node));
     disk.mount(Path::new(DISK), None);
     cluster.set_more_data_dirs(node, &[DISK]);
 }
 
-fn break_disk(cluster: &Cluster, node: i32) {
+fn break_disk(cluster: &Cluster, node: NodeId) {
     let disk = cluster.sim.disk_of(machine(node));
     disk.fail_device(Path::new(DISK));
 }
 
 /// Fails the second disk, and waits until every shard of the node has noticed.
-async fn fail_disk(cluster: &Cluster, node: i32) {
+async fn fail_disk(cluster: &Cluster, node: NodeId) {
     break_disk(cluster, node);
     let has_failed = || {
         let dirs = cluster.broker(node).metrics().data_dirs;
@@ -55,7 +56,7 @@ async fn fail_disk(cluster: &Cluster, node: i32) {
     sleep_ms(50).await;
 }
 
-async fn restart_with_disk(cluster: &Cluster, node: i32) {
+async fn restart_with_disk(cluster: &Cluster, node: NodeId) {
     let disk = cluster.sim.disk_of(machine(node));
     disk.repair_device(Path::new(DISK));
     cluster.start_all().await.unwrap();
@@ -67,7 +68,7 @@ async fn start_single_node(cluster: &Cluster) {
     cluster.start_all().await.unwrap();
 }
 
-async fn start_three_nodes(cluster: &Cluster) -> [i32; 3] {
+async fn start_three_nodes(cluster: &Cluster) -> [NodeId; 3] {
     for node in NODES {
         add_disk(cluster, node);
     }
@@ -91,7 +92,7 @@ fn meta(cluster: &Cluster, index: i32) -> PartitionMeta {
 }
 
 /// Moves a node's replica to the second disk.
-async fn move_replica(cluster: &Cluster, node: i32, index: i32) {
+async fn move_replica(cluster: &Cluster, node: NodeId, index: i32) {
     let request = AlterReplicaLogDirsRequest {
         dirs: vec![AlterReplicaLogDir {
             path: DISK.into(),
@@ -132,7 +133,7 @@ async fn ensure_batches(index: i32, count: i32) -> ScenarioResult {
 }
 
 /// Runs a scenario without an injected bug, and returns its warnings.
-fn simulate(founders: &[i32], scenario: impl AsyncFn(&Cluster)) -> String {
+fn simulate(founders: &[NodeId], scenario: impl AsyncFn(&Cluster)) -> String {
     let sim = Sim::new(1, SimConfig::default());
     let cluster = Cluster::of(&sim, founders);
     let run = async { rt::timeout(3 * CONVERGENCE_TIMEOUT, scenario(&cluster)).await };
@@ -184,7 +185,7 @@ fn failed_journal_takes_only_the_replicas_of_its_disk_offline() {
             ..Default::default()
         };
         for partition in &call(NODE, &request, 9).await.topics[0].partitions {
-            let is_offline = partition.offline_replicas.contains(&NODE);
+            let is_offline = partition.offline_replicas.contains(&NODE.0);
             assert_eq!(is_offline, partition.partition_index == failed);
         }
 
@@ -451,7 +452,7 @@ fn stalled_journal_does_not_hold_up_a_connection() {
 fn replicas_on_a_failed_disk_resign_and_leave_the_isr() {
     assert_holds(async |cluster| {
         let [first, node, last] = start_three_nodes(cluster).await;
-        let (leads, follows): (&[i32], &[i32]) = (&[node, first, last], &[first, node, last]);
+        let (leads, follows): (&[NodeId], &[NodeId]) = (&[node, first, last], &[first, node, last]);
         let mut client = create(cluster, &[leads, leads, follows, follows], 2).await;
         let [healthy, failed] = [0, 1].map(|shard| partitions_of(cluster, TOPIC, shard));
         for index in 0..4 {
@@ -506,7 +507,7 @@ fn replicas_on_a_failed_disk_resign_and_leave_the_isr() {
 fn moved_follower_on_a_failed_disk_stays_out_of_the_isr() {
     assert_holds(async |cluster| {
         let [leader, node, _] = start_three_nodes(cluster).await;
-        let replicas: &[i32] = &[leader, node];
+        let replicas: &[NodeId] = &[leader, node];
         let mut client = create(cluster, &[replicas; 2], 1).await;
         let moved = partitions_of(cluster, TOPIC, 0)[0];
         produce_all(&mut client, moved, 0..3).await;
@@ -525,7 +526,7 @@ fn moved_follower_on_a_failed_disk_stays_out_of_the_isr() {
 fn last_isr_member_stays_and_keeps_its_records() {
     simulate(&NODES, async |cluster| {
         let [_, leader, follower] = start_three_nodes(cluster).await;
-        let replicas: &[i32] = &[leader, follower];
+        let replicas: &[NodeId] = &[leader, follower];
         let mut client = create(cluster, &[replicas; 2], 1).await;
         let failed = partitions_of(cluster, TOPIC, 1)[0];
         fail_disk(cluster, follower).await;
@@ -568,7 +569,7 @@ fn node_report_counts_the_partitions_that_an_offline_replica_leads() {
 fn unclean_election_skips_a_replica_on_a_failed_disk() {
     assert_holds(async |cluster| {
         let [controller, leader, node] = start_three_nodes(cluster).await;
-        let replicas: &[i32] = &[leader, node];
+        let replicas: &[NodeId] = &[leader, node];
         let mut client = create(cluster, &[replicas; 2], 1).await;
         let failed = partitions_of(cluster, TOPIC, 1)[0];
         produce_all(&mut client, failed, 0..3).await;
@@ -579,13 +580,17 @@ fn unclean_election_skips_a_replica_on_a_failed_disk() {
                 .await
         );
         cluster.remove(leader);
-        assert!(cluster.until(|| meta(cluster, failed).leader == -1).await);
+        assert!(
+            cluster
+                .until(|| meta(cluster, failed).leader == NodeId::NONE)
+                .await
+        );
         sleep_ms(500).await;
 
         let code = Client::default().elect_unclean(controller, failed).await;
         let elected = meta(cluster, failed).leader;
         ensure(
-            elected == -1,
+            elected == NodeId::NONE,
             format!("node {elected} leads; the response was {code}"),
         )
     });

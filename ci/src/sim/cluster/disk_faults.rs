@@ -12,6 +12,7 @@ use crate::sim::invariants::{Check, Violation, data_dirs, liveness};
 use millrace_meta::{FeatureLevel, Image, PartitionMeta};
 use millrace_rt as rt;
 use millrace_rt::sim::SimDisk;
+use millrace_types::node_id::NodeId;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -46,9 +47,9 @@ pub struct DiskFaults {
     /// Of the run's topic.
     partitions: i32,
     pub counts: SharedDiskCounts,
-    movers: BTreeMap<i32, ReplicaMover>,
+    movers: BTreeMap<NodeId, ReplicaMover>,
     /// The number of data directories, by node.
-    dir_counts: RefCell<BTreeMap<i32, usize>>,
+    dir_counts: RefCell<BTreeMap<NodeId, usize>>,
     needs_upgrade: Cell<bool>,
     next_fault: Cell<usize>,
 }
@@ -56,7 +57,7 @@ pub struct DiskFaults {
 impl DiskFaults {
     /// Configures the founders, which must not have started, and one node that may join later.
     pub fn new(cluster: &Cluster, partitions: i32) -> DiskFaults {
-        let nodes = 1..=cluster.nodes().len() as i32 + 1;
+        let nodes = (1..=cluster.nodes().len() as i32 + 1).map(NodeId);
         let counts = SharedDiskCounts::default();
         let mover = |node| ReplicaMover::new(&cluster.sim, client_address(node), &counts);
         let movers = nodes.clone().map(|node| (node, mover(node))).collect();
@@ -76,7 +77,7 @@ impl DiskFaults {
                 disks.set_dir_count(node, 1);
             } else {
                 // Node 1 has both a device that can fail and room for another.
-                let count = if node == 1 {
+                let count = if node == NodeId(1) {
                     2
                 } else {
                     1 + disks.below(DATA_DIRS.len())
@@ -179,7 +180,7 @@ impl DiskFaults {
         Ok(())
     }
 
-    async fn add_data_dir(&self, faults: &FaultInjector<'_>, node: i32) -> Check {
+    async fn add_data_dir(&self, faults: &FaultInjector<'_>, node: NodeId) -> Check {
         self.shut_down(faults, node).await?;
         self.set_dir_count(node, self.dir_count(node) + 1);
         self.counts.borrow_mut().added_dirs += 1;
@@ -197,12 +198,12 @@ impl DiskFaults {
         let is_raised = |image: &Arc<Image>| image.feature_level == FeatureLevel::LATEST;
         let raising = async {
             loop {
-                let upgrades = self.cluster.broker(1).upgrades;
+                let upgrades = self.cluster.broker(NodeId(1)).upgrades;
                 let request = async move { upgrades.raise(FeatureLevel::LATEST, &[], false).await };
                 let raised = self
                     .cluster
                     .sim
-                    .spawn_on(machine(1), request)
+                    .spawn_on(machine(NodeId(1)), request)
                     .outcome()
                     .await;
                 tracing::info!(?raised, "requested the upgrade");
@@ -225,7 +226,7 @@ impl DiskFaults {
             self.movers[&node].move_some().await?;
             self.pause(20).await;
         }
-        tracing::info!(node, ?dir, is_wiped, "a device fails");
+        tracing::info!(%node, ?dir, is_wiped, "a device fails");
         self.disk(node).fail_device(dir);
         self.counts.borrow_mut().failed_devices += 1;
         if self.below(3) == 0 {
@@ -272,7 +273,8 @@ impl DiskFaults {
 
     /// Waits until every node sees a full ISR for every partition, including those of the internal topics.
     async fn wait_for_full_isrs(&self) -> Check {
-        let is_full = |p: &PartitionMeta| p.leader >= 0 && p.isr.len() == p.replicas.len();
+        let is_full =
+            |p: &PartitionMeta| p.leader != NodeId::NONE && p.isr.len() == p.replicas.len();
         let find_incomplete = || {
             self.cluster.images().iter().find_map(|image| {
                 image.topics().find_map(|topic| {
@@ -289,7 +291,7 @@ impl DiskFaults {
         find_incomplete().map(violation).map_or(Ok(()), Err)
     }
 
-    async fn shut_down(&self, faults: &FaultInjector<'_>, node: i32) -> Check {
+    async fn shut_down(&self, faults: &FaultInjector<'_>, node: NodeId) -> Check {
         if self.below(2) == 0 {
             return self.stop(node).await;
         }
@@ -297,7 +299,7 @@ impl DiskFaults {
         Ok(())
     }
 
-    async fn stop(&self, node: i32) -> Check {
+    async fn stop(&self, node: NodeId) -> Check {
         let stopped = in_time("a node does not stop", self.cluster.stop(node)).await?;
         stopped.map_err(|why| Violation::new("a node stops cleanly", why))
     }
@@ -307,27 +309,27 @@ impl DiskFaults {
         started.map_err(|why| Violation::new("a node starts again", why))
     }
 
-    fn disk(&self, node: i32) -> SimDisk {
+    fn disk(&self, node: NodeId) -> SimDisk {
         self.cluster.sim.disk_of(machine(node))
     }
 
-    fn dir_count(&self, node: i32) -> usize {
+    fn dir_count(&self, node: NodeId) -> usize {
         self.dir_counts.borrow()[&node]
     }
 
-    fn set_dir_count(&self, node: i32, count: usize) {
+    fn set_dir_count(&self, node: NodeId, count: usize) {
         mount_devices(&self.disk(node));
         self.cluster.set_more_data_dirs(node, &DATA_DIRS[1..count]);
         self.dir_counts.borrow_mut().insert(node, count);
     }
 
-    fn any_node_with(&self, has_dirs: impl Fn(usize) -> bool) -> i32 {
+    fn any_node_with(&self, has_dirs: impl Fn(usize) -> bool) -> NodeId {
         let mut nodes = self.cluster.nodes();
         nodes.retain(|node| has_dirs(self.dir_count(*node)));
         self.any_of(&nodes)
     }
 
-    fn any_of(&self, nodes: &[i32]) -> i32 {
+    fn any_of(&self, nodes: &[NodeId]) -> NodeId {
         nodes[self.below(nodes.len())]
     }
 

@@ -8,6 +8,7 @@ use crate::sim::corruption::{self, FileSnapshots};
 use crate::sim::run_plan::{CorruptionKind, CorruptionTarget};
 use millrace_rt as rt;
 use millrace_rt::sim::{CrashPolicy, MachineId};
+use millrace_types::node_id::NodeId;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -35,7 +36,7 @@ pub struct FaultInjector<'a> {
     pub cluster: &'a Cluster,
     pub crashes: &'a Cell<u64>,
     /// The nodes that started with a corrupt file.
-    pub corrupted: RefCell<BTreeSet<i32>>,
+    pub corrupted: RefCell<BTreeSet<NodeId>>,
 }
 
 impl FaultInjector<'_> {
@@ -47,12 +48,12 @@ impl FaultInjector<'_> {
         rt::sleep(Duration::from_millis(self.below(ms_max))).await;
     }
 
-    fn any_node(&self) -> i32 {
+    fn any_node(&self) -> NodeId {
         let nodes = self.cluster.nodes();
         nodes[self.below(nodes.len() as u64) as usize]
     }
 
-    pub fn kill(&self, node: i32) {
+    pub fn kill(&self, node: NodeId) {
         self.crashes.set(self.crashes.get() + 1);
         let policy = CrashPolicy::KINDS[self.below(4) as usize];
         self.cluster.kill(node, policy);
@@ -65,7 +66,7 @@ impl FaultInjector<'_> {
         let (here, there) = (machine(node), machine(other));
         let net = self.cluster.sim.net();
         let kind = self.below(18);
-        tracing::info!(kind, node, other, "a fault begins");
+        tracing::info!(kind, %node, %other, "a fault begins");
         match kind {
             0 => {
                 self.cluster
@@ -126,7 +127,7 @@ impl FaultInjector<'_> {
     }
 
     /// Corrupts a file of a node while the node is down.
-    async fn corrupt(&self, node: i32) -> Result<(), String> {
+    async fn corrupt(&self, node: NodeId) -> Result<(), String> {
         self.kill(node);
         let disk = self.cluster.sim.disk_of(machine(node));
         let target = TARGETS[self.below(TARGETS.len() as u64) as usize];
@@ -151,7 +152,7 @@ impl FaultInjector<'_> {
     }
 
     /// The machine loses its power: nobody hears of it.
-    async fn die_silently(&self, node: i32) {
+    async fn die_silently(&self, node: NodeId) {
         let net = self.cluster.sim.net();
         let others = self
             .cluster

@@ -8,6 +8,7 @@ use super::rules::scenario::*;
 use crate::sim::wire::Conn;
 use millrace_rt as rt;
 use millrace_rt::sim::{CrashPolicy, Sim, SimConfig};
+use millrace_types::node_id::NodeId;
 use millrace_wire::metadata::{MetadataRequest, MetadataRequestTopic};
 use std::time::Duration;
 
@@ -44,7 +45,7 @@ fn versions(cluster: &Cluster) -> [u32; 3] {
     [0, 1, 2].map(|index| cluster.partition(TOPIC, index).unwrap().version)
 }
 
-async fn create_on(cluster: &Cluster, [a, b, c]: [i32; 3], min_isr: usize) {
+async fn create_on(cluster: &Cluster, [a, b, c]: [NodeId; 3], min_isr: usize) {
     create(cluster, &[&[a, b, c], &[b, c, a], &[c, a, b]], min_isr).await;
     sleep_ms(1_000 + cluster.sim.random() % 2_000).await;
 }
@@ -153,7 +154,7 @@ fn slow_follower_is_in_the_isr_only_while_it_is_needed() {
     simulate(async |cluster| {
         let [leader, slow, _] = start(cluster).await;
         // An observer, so that the quorum never depends on the slow disk.
-        let other = 4;
+        let other = NodeId(4);
         cluster.start_only(other, &NODES).await.unwrap();
         sleep_ms(1_000).await;
         create(cluster, &[&[leader, other, slow]], 2).await;
@@ -196,7 +197,7 @@ fn stalled_leader_releases_its_clients_and_returns_after_recovery() {
         let mut conn = Conn::open_at(client_address(sick)).await.unwrap();
         let response = conn.call(&lookup, 9).await.unwrap();
         let leaders = Vec::from_iter(response.topics[0].partitions.iter().map(|p| p.leader_id));
-        assert_eq!(leaders, [-1, a, b]);
+        assert_eq!(leaders, [-1, a.0, b.0]);
         sleep_ms(1_000).await;
         assert!(
             conn.call(&lookup, 9).await.is_err(),

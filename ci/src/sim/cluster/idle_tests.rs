@@ -5,6 +5,7 @@ use super::nodes::{NODES, machine};
 use super::rules::scenario::{create, partition, simulate, sleep_ms, start};
 use millrace_rt as rt;
 use millrace_rt::sim::CrashPolicy;
+use millrace_types::node_id::NodeId;
 use std::time::Duration;
 
 #[test]
@@ -32,7 +33,7 @@ fn idle_shard_wakes_at_most_ten_times_a_second() {
     const SECONDS: u64 = 20;
     simulate(async |cluster| {
         start(cluster).await;
-        let assignment: [&[i32]; 3] = [&[1, 2, 3], &[2, 3, 1], &[3, 1, 2]];
+        let assignment: [&[NodeId]; 3] = [&NODES, &[2, 3, 1].map(NodeId), &[3, 1, 2].map(NodeId)];
         let mut client = create(cluster, &assignment.repeat(4), 2).await;
         for index in 1..12 {
             assert_eq!(client.produce(index, (1, 0)).await, 0);

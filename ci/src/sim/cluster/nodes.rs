@@ -20,6 +20,7 @@ use millrace_net::{Listeners, NetConfig, NetShared, serve};
 use millrace_rt::sim::{CrashPolicy, MachineId, Sim};
 use millrace_rt::{self as rt, Class, Listener};
 use millrace_types::PartitionId;
+use millrace_types::node_id::NodeId;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::io;
@@ -32,9 +33,9 @@ use std::time::Duration;
 pub use millrace_engine::api::PEER_PORT;
 
 /// The nodes of the usual cluster.
-pub const NODES: [i32; 3] = [1, 2, 3];
+pub const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 /// Every node that a client may ask.
-pub const ADDRESSES: [i32; 5] = [1, 2, 3, 4, 5];
+pub const ADDRESSES: [NodeId; 5] = [NodeId(1), NodeId(2), NodeId(3), NodeId(4), NodeId(5)];
 /// Where the first disk lies that was taken out of a node.
 const SHELF: u32 = 100;
 const SHARDS: usize = 2;
@@ -57,22 +58,22 @@ pub const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a coordinator that was paused may say what it knew, as in Kafka, until it hears that it was replaced.
 pub const STALE_MAX: Duration = Duration::from_secs(5);
 
-pub fn address(node: i32, port: u16) -> SocketAddr {
-    ([10, 0, 1, node as u8], port).into()
+pub fn address(node: NodeId, port: u16) -> SocketAddr {
+    ([10, 0, 1, node.0 as u8], port).into()
 }
 
 /// Where clients reach a node.
-pub fn client_address(node: i32) -> SocketAddr {
+pub fn client_address(node: NodeId) -> SocketAddr {
     address(node, CLIENT_PORT)
 }
 
-pub fn machine(node: i32) -> MachineId {
-    MachineId(node as u32)
+pub fn machine(node: NodeId) -> MachineId {
+    MachineId(node.0 as u32)
 }
 
 /// The options of a new node that knows only the seeds. Gives its machine an address, which the node then advertises.
 #[cfg(test)]
-pub(super) fn joining_options(sim: &Sim, node: i32) -> PeerOptions {
+pub(super) fn joining_options(sim: &Sim, node: NodeId) -> PeerOptions {
     let ip = address(node, PEER_PORT).ip();
     sim.net().set_addresses(machine(node), &[ip]);
     PeerOptions {
@@ -86,14 +87,14 @@ type Settings = &'static [(&'static str, &'static str)];
 
 /// What a node is told when it starts.
 pub(super) fn config(
-    node: i32,
-    seeds: &[i32],
+    node: NodeId,
+    seeds: &[NodeId],
     guard: Option<&SecurityContext>,
     settings: Settings,
 ) -> EngineConfig {
     let mut config = EngineConfig::new("/data".into());
     config.memory_bytes = 1;
-    config.node_id = millrace_base::node_id::NodeId(node);
+    config.node_id = node;
     config.advertised_host = client_address(node).ip().to_string();
     let owned = |(name, value): &(&str, &str)| (name.to_string(), value.to_string());
     config.broker_settings.extend(settings.iter().map(owned));
@@ -156,7 +157,7 @@ pub(super) async fn run(
     guard: Option<Rc<SecurityContext>>,
     external: External,
 ) -> Result<RunningNode, String> {
-    let node = config.node_id.0;
+    let node = config.node_id;
     let RunningNode { brokers, handle } = start_shards(config, shards, external).await?;
     let (net, listeners) =
         bind_listeners(node, shards, guard.as_deref()).map_err(|error| error.to_string())?;
@@ -175,7 +176,7 @@ pub(super) async fn run(
 
 /// Binds the client listeners of each shard.
 fn bind_listeners(
-    node: i32,
+    node: NodeId,
     shards: usize,
     guard: Option<&SecurityContext>,
 ) -> io::Result<(Arc<NetConfig>, Vec<Listeners>)> {
@@ -202,29 +203,29 @@ pub(super) struct RunningNode {
 pub struct Cluster {
     pub sim: Sim,
     /// The seeds that each node is started with.
-    nodes: Rc<RefCell<BTreeMap<i32, Vec<i32>>>>,
+    nodes: Rc<RefCell<BTreeMap<NodeId, Vec<NodeId>>>>,
     /// Disks that were taken out of nodes.
     taken: Rc<Cell<u32>>,
-    running: Rc<RefCell<BTreeMap<i32, RunningNode>>>,
+    running: Rc<RefCell<BTreeMap<NodeId, RunningNode>>>,
     /// The shards of nodes in a controlled shutdown, which still lead partitions and apply metadata.
-    stopping: Rc<RefCell<BTreeMap<i32, Vec<Broker>>>>,
+    stopping: Rc<RefCell<BTreeMap<NodeId, Vec<Broker>>>>,
     /// Present if some clients authenticate.
     security: Option<Rc<SecurityContext>>,
     settings: Settings,
     shards: usize,
     /// The nodes whose number of shards differs from `shards`.
-    shards_by_node: Rc<RefCell<BTreeMap<i32, usize>>>,
+    shards_by_node: Rc<RefCell<BTreeMap<NodeId, usize>>>,
     unpacked_producer_bytes: Option<usize>,
     erase_delay_ms: Option<u64>,
     pub write_through: WriteThroughMode,
     /// Summed over the nodes that were killed.
     pub write_through_counts: Rc<RefCell<WriteThroughCounts>>,
     /// The nodes that stand in for an earlier release.
-    feature_level_max: Rc<RefCell<BTreeMap<i32, FeatureLevel>>>,
+    feature_level_max: Rc<RefCell<BTreeMap<NodeId, FeatureLevel>>>,
     /// Whether nodes start with `--replace-lost-disk`.
     accepts_lost_disks: Rc<Cell<bool>>,
     /// The data directories after `/data`, by node.
-    more_data_dirs: Rc<RefCell<BTreeMap<i32, Vec<PathBuf>>>>,
+    more_data_dirs: Rc<RefCell<BTreeMap<NodeId, Vec<PathBuf>>>>,
     /// Node N is in rack N modulo this number; 0 for no racks.
     racks: Rc<Cell<i32>>,
     adjust_config: fn(&mut EngineConfig),
@@ -238,7 +239,7 @@ impl Cluster {
     }
 
     /// A cluster that these nodes found together.
-    pub fn of(sim: &Sim, founders: &[i32]) -> Cluster {
+    pub fn of(sim: &Sim, founders: &[NodeId]) -> Cluster {
         let nodes = founders.iter().map(|node| (*node, founders.to_vec()));
         Cluster {
             sim: sim.clone(),
@@ -330,7 +331,7 @@ impl Cluster {
     }
 
     /// Has [`Cluster::start_all`] skip a node. Returns its seeds, for [`Cluster::add`].
-    pub fn hold(&self, node: i32) -> Vec<i32> {
+    pub fn hold(&self, node: NodeId) -> Vec<NodeId> {
         self.nodes
             .borrow_mut()
             .remove(&node)
@@ -339,16 +340,16 @@ impl Cluster {
 
     /// From its next startup on, a node bootstraps a cluster at no higher level, and stands in for the oldest release that supports
     /// the level and may run beside this one.
-    pub fn limit_feature_level(&self, node: i32, level: FeatureLevel) {
+    pub fn limit_feature_level(&self, node: NodeId, level: FeatureLevel) {
         self.feature_level_max.borrow_mut().insert(node, level);
     }
 
     /// Sets the number of shards that a node has from its next startup on.
-    pub fn set_shards(&self, node: i32, shards: usize) {
+    pub fn set_shards(&self, node: NodeId, shards: usize) {
         self.shards_by_node.borrow_mut().insert(node, shards);
     }
 
-    fn shards_of(&self, node: i32) -> usize {
+    fn shards_of(&self, node: NodeId) -> usize {
         let shards = self.shards_by_node.borrow().get(&node).copied();
         shards.unwrap_or(self.shards)
     }
@@ -359,7 +360,7 @@ impl Cluster {
     }
 
     /// Sets the data directories after `/data` that a node has from its next startup on.
-    pub fn set_more_data_dirs(&self, node: i32, dirs: &[&str]) {
+    pub fn set_more_data_dirs(&self, node: NodeId, dirs: &[&str]) {
         let dirs = dirs.iter().map(PathBuf::from).collect();
         self.more_data_dirs.borrow_mut().insert(node, dirs);
     }
@@ -369,11 +370,11 @@ impl Cluster {
         self.racks.set(count);
     }
 
-    pub fn rack(&self, node: i32) -> Option<String> {
-        Some(format!("rack{}", node.checked_rem(self.racks.get())?))
+    pub fn rack(&self, node: NodeId) -> Option<String> {
+        Some(format!("rack{}", node.0.checked_rem(self.racks.get())?))
     }
 
-    fn config(&self, node: i32, seeds: &[i32]) -> EngineConfig {
+    fn config(&self, node: NodeId, seeds: &[NodeId]) -> EngineConfig {
         let mut config = config(node, seeds, self.security.as_deref(), self.settings);
         config.broker_settings.extend(
             self.rack(node)
@@ -401,28 +402,28 @@ impl Cluster {
     }
 
     /// Shard 0 of a running node.
-    pub fn broker(&self, node: i32) -> Broker {
+    pub fn broker(&self, node: NodeId) -> Broker {
         self.running.borrow()[&node].brokers[0].clone()
     }
 
     /// All shards of a running node.
-    pub fn brokers(&self, node: i32) -> Vec<Broker> {
+    pub fn brokers(&self, node: NodeId) -> Vec<Broker> {
         self.running.borrow()[&node].brokers.clone()
     }
 
     /// Has [`Cluster::start_all`] start one more node, with these seeds.
-    pub fn add(&self, node: i32, seeds: &[i32]) {
+    pub fn add(&self, node: NodeId, seeds: &[NodeId]) {
         self.nodes.borrow_mut().insert(node, seeds.to_vec());
     }
 
     /// Kills a node, and has [`Cluster::start_all`] leave it away.
-    pub fn remove(&self, node: i32) {
+    pub fn remove(&self, node: NodeId) {
         self.nodes.borrow_mut().remove(&node);
         self.kill(node, CrashPolicy::Process);
     }
 
     /// Replaces a removed node in the seeds of the others, as the manual asks: a node that loses its disk needs a seed that is a member.
-    pub fn replace_seed(&self, removed: i32) {
+    pub fn replace_seed(&self, removed: NodeId) {
         let members = self.nodes();
         for seeds in self.nodes.borrow_mut().values_mut() {
             if seeds.contains(&removed) {
@@ -431,12 +432,12 @@ impl Cluster {
         }
     }
 
-    pub fn nodes(&self) -> Vec<i32> {
+    pub fn nodes(&self) -> Vec<NodeId> {
         self.nodes.borrow().keys().copied().collect()
     }
 
     /// Gives a node that does not run an empty disk, and returns where the old one lies.
-    pub fn take_disk(&self, node: i32) -> MachineId {
+    pub fn take_disk(&self, node: NodeId) -> MachineId {
         let place = self.spare_disk();
         self.exchange_disk(node, place);
         for dir in self
@@ -452,7 +453,7 @@ impl Cluster {
     }
 
     /// Takes an atomic snapshot of a node's files, and returns where the copy lies.
-    pub fn copy_disk(&self, node: i32) -> MachineId {
+    pub fn copy_disk(&self, node: NodeId) -> MachineId {
         let place = self.spare_disk();
         let copy = self.sim.disk_of(place);
         for (path, bytes) in corruption::snapshot_files(&self.sim.disk_of(machine(node))) {
@@ -466,7 +467,7 @@ impl Cluster {
     }
 
     /// Exchanges the disk of a node that does not run with one that was taken out.
-    pub fn exchange_disk(&self, node: i32, place: MachineId) {
+    pub fn exchange_disk(&self, node: NodeId, place: MachineId) {
         self.sim.swap_disks(machine(node), place);
     }
 
@@ -518,7 +519,7 @@ impl Cluster {
     }
 
     /// Adds a node and starts it, also while others are still starting.
-    pub async fn start_only(&self, node: i32, seeds: &[i32]) -> Result<(), String> {
+    pub async fn start_only(&self, node: NodeId, seeds: &[NodeId]) -> Result<(), String> {
         self.add(node, seeds);
         let starting = run(
             self.config(node, seeds),
@@ -532,11 +533,11 @@ impl Cluster {
         Ok(())
     }
 
-    pub fn is_up(&self, node: i32) -> bool {
+    pub fn is_up(&self, node: NodeId) -> bool {
         self.running.borrow().contains_key(&node)
     }
 
-    pub fn kill(&self, node: i32, policy: CrashPolicy) {
+    pub fn kill(&self, node: NodeId, policy: CrashPolicy) {
         if let Some(guard) = &self.security {
             guard.on_node_stop(node);
         }
@@ -550,7 +551,7 @@ impl Cluster {
     }
 
     /// Stops a node as SIGTERM does.
-    pub async fn stop(&self, node: i32) -> Result<(), String> {
+    pub async fn stop(&self, node: NodeId) -> Result<(), String> {
         let Some(running) = self.running.borrow_mut().remove(&node) else {
             return Ok(());
         };
@@ -571,14 +572,14 @@ impl Cluster {
 
     /// Waits as a node with `--stop-when-safe` does after SIGTERM, and returns for how long.
     #[cfg(test)]
-    pub async fn await_stop_permit(&self, node: i32, timeout: Duration) -> Duration {
+    pub async fn await_stop_permit(&self, node: NodeId, timeout: Duration) -> Duration {
         let (handle, began) = (self.running.borrow()[&node].handle.clone(), rt::now());
         handle.await_stop_permit(timeout).await;
         rt::now() - began
     }
 
     /// Whether `/ready` of a running node would succeed.
-    pub async fn is_ready(&self, node: i32) -> bool {
+    pub async fn is_ready(&self, node: NodeId) -> bool {
         let handle = self.running.borrow()[&node].handle.clone();
         handle
             .readiness()
@@ -603,7 +604,7 @@ impl Cluster {
     }
 
     /// Whether a node has files of a partition in its first data directory.
-    pub fn has_files(&self, node: i32, topic: &str, index: usize) -> bool {
+    pub fn has_files(&self, node: NodeId, topic: &str, index: usize) -> bool {
         let name = format!("{topic}-{index}");
         let files = self.sim.disk_of(machine(node)).files();
         files
@@ -629,7 +630,7 @@ impl Cluster {
         let id = PartitionId::new(topic.id, index as i32);
         let running = self.running.borrow();
         let partition = topic.partitions.get(index)?;
-        let end = |node: &i32| {
+        let end = |node: &NodeId| {
             let node = running.get(node)?;
             let broker = &node.brokers[node.brokers[0].owner(id)];
             broker.partitions.durable_end(id)
@@ -641,7 +642,7 @@ impl Cluster {
     }
 
     /// The durable log end offset of a node's replica; `None` unless the node runs and the log is complete and intact.
-    pub fn durable_end(&self, node: i32, topic: &str, index: usize) -> Option<i64> {
+    pub fn durable_end(&self, node: NodeId, topic: &str, index: usize) -> Option<i64> {
         let running = self.running.borrow();
         let brokers = &running.get(&node)?.brokers;
         let id = PartitionId::new(brokers[0].image().topic(topic)?.id, index as i32);
@@ -651,9 +652,10 @@ impl Cluster {
     /// Whether a partition has a leader, and every replica is in the ISR with a log as long as the leader's.
     pub fn is_fully_replicated(&self, topic: &str, index: usize) -> bool {
         self.partition(topic, index).is_some_and(|partition| {
-            let end = |node: i32| self.durable_end(node, topic, index);
+            let end = |node: NodeId| self.durable_end(node, topic, index);
             let leader_end = end(partition.leader);
-            let is_in_sync = |node: &i32| partition.isr.contains(node) && end(*node) == leader_end;
+            let is_in_sync =
+                |node: &NodeId| partition.isr.contains(node) && end(*node) == leader_end;
             leader_end.is_some() && partition.replicas.iter().all(is_in_sync)
         })
     }
@@ -668,7 +670,7 @@ impl Cluster {
     }
 
     /// The node that leads the metadata group, and so decides who leads partitions.
-    pub async fn controller(&self) -> Option<i32> {
+    pub async fn controller(&self) -> Option<NodeId> {
         let broker = {
             let running = self.running.borrow();
             running.values().next()?.brokers[0].clone()
@@ -682,15 +684,15 @@ impl Cluster {
         let Some(partition) = self.partition(topic, index) else {
             return;
         };
-        let is_other = |node: &&i32| **node != partition.leader;
-        let others: Vec<i32> = partition.isr.iter().filter(is_other).copied().collect();
+        let is_other = |node: &&NodeId| **node != partition.leader;
+        let others: Vec<NodeId> = partition.isr.iter().filter(is_other).copied().collect();
         if let Some(leader) = others.get(self.sim.random() as usize % others.len().max(1)) {
             self.propose_leader(topic, index, *leader).await;
         }
     }
 
     /// Has a certain replica lead a partition, and waits until every node knows.
-    pub async fn lead(&self, topic: &str, index: usize, leader: i32) {
+    pub async fn lead(&self, topic: &str, index: usize, leader: NodeId) {
         let leads = |image: &Arc<Image>| {
             let topic = image.topic(topic);
             topic.is_some_and(|topic| topic.partitions[index].leader == leader)
@@ -702,7 +704,7 @@ impl Cluster {
     }
 
     /// Proposes a leader once. Nothing changes unless that replica is in the ISR.
-    pub async fn propose_leader(&self, topic: &str, index: usize, leader: i32) {
+    pub async fn propose_leader(&self, topic: &str, index: usize, leader: NodeId) {
         let newest = self.images().into_iter().max_by_key(|image| image.version);
         let change = newest.and_then(|image| {
             let topic = image.topic(topic)?.clone();
@@ -753,7 +755,8 @@ impl Cluster {
             let images = self.images();
             let newest = images.iter().max_by_key(|image| image.version);
             let topic = newest.and_then(|image| image.topic(topic));
-            let is_whole = |p: &PartitionMeta| p.leader >= 0 && p.isr.len() == p.replicas.len();
+            let is_whole =
+                |p: &PartitionMeta| p.leader != NodeId::NONE && p.isr.len() == p.replicas.len();
             topic.is_some_and(|topic| topic.partitions.iter().all(is_whole))
         })
         .await

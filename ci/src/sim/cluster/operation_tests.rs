@@ -12,6 +12,7 @@ use millrace_meta::operations::{BalancerSettings, Departure};
 use millrace_meta::{Command, Image, QuorumRole};
 use millrace_rt as rt;
 use millrace_rt::sim::CrashPolicy;
+use millrace_types::node_id::NodeId;
 use millrace_wire::metadata::MetadataRequest;
 use std::time::Duration;
 
@@ -23,7 +24,7 @@ async fn configure(cluster: &Cluster, settings: BalancerSettings) {
 
 async fn start_four(cluster: &Cluster) {
     start(cluster).await;
-    cluster.start_only(4, &NODES).await.unwrap();
+    cluster.start_only(NodeId(4), &NODES).await.unwrap();
 }
 
 async fn await_image(cluster: &Cluster, holds: impl Fn(&Image) -> bool) {
@@ -31,7 +32,7 @@ async fn await_image(cluster: &Cluster, holds: impl Fn(&Image) -> bool) {
     assert!(is_reached, "{:?}", admin::progress(cluster).await);
 }
 
-fn voters(image: &Image) -> Vec<i32> {
+fn voters(image: &Image) -> Vec<NodeId> {
     let voters = image
         .members
         .iter()
@@ -61,12 +62,12 @@ fn new_node_gets_its_share_of_replicas_and_leaders() {
         for index in 0..12 {
             client.produce(index, (1, 0)).await;
         }
-        cluster.start_only(4, &NODES).await.unwrap();
+        cluster.start_only(NodeId(4), &NODES).await.unwrap();
         await_image(cluster, |image| {
             image.operations.rebalance.is_none() && image.summary().unsettled_topics().count() == 0
         })
         .await;
-        for node in 1..=4 {
+        for node in (1..=4).map(NodeId) {
             let load = cluster.newest_image().summary().load(node);
             assert_eq!((load.replicas, load.preferred), (9, 3), "node {node}");
         }
@@ -83,24 +84,27 @@ fn every_node_is_replaced_in_turn() {
         let mut client = create(cluster, &[&NODES], 2).await;
         for node in NODES {
             cluster
-                .start_only(node + 3, &cluster.nodes())
+                .start_only(NodeId(node.0 + 3), &cluster.nodes())
                 .await
                 .unwrap();
-            if node == 2 {
+            if node == NodeId(2) {
                 cluster.remove(node);
             }
-            let departure = departure(true, Some(node + 3));
+            let departure = departure(true, Some(NodeId(node.0 + 3)));
             admin::manage(cluster, &ClusterRequest::Depart { node, departure })
                 .await
                 .unwrap();
-            client.produce(0, (1, node)).await;
+            client.produce(0, (1, node.0)).await;
             await_image(cluster, |image| image.operations.removed.contains(&node)).await;
             cluster.remove(node);
         }
-        assert_eq!(voters(&cluster.newest_image()), [4, 5, 6]);
+        assert_eq!(voters(&cluster.newest_image()), [4, 5, 6].map(NodeId));
         assert_eq!(tags().await, [(1, 0), (1, 1), (1, 2), (1, 3)]);
         for node in NODES {
-            let error = cluster.start_only(node, &[4, 5, 6]).await.unwrap_err();
+            let error = cluster
+                .start_only(node, &[4, 5, 6].map(NodeId))
+                .await
+                .unwrap_err();
             assert!(error.contains("removed"), "node {node}: {error}");
             cluster.remove(node);
         }
@@ -139,16 +143,16 @@ fn removal_that_leaves_too_few_nodes_is_rejected_unless_it_may_drop_replicas() {
 fn dead_node_with_the_only_replica_is_removed_only_with_consent() {
     simulate(async |cluster| {
         start_four(cluster).await;
-        create(cluster, &[&[4]], 1).await;
-        cluster.remove(4);
-        await_image(cluster, |image| !image.is_alive(4)).await;
+        create(cluster, &[&[NodeId(4)]], 1).await;
+        cluster.remove(NodeId(4));
+        await_image(cluster, |image| !image.is_alive(NodeId(4))).await;
         let depart = |removes| ClusterRequest::Depart {
-            node: 4,
+            node: NodeId(4),
             departure: departure(removes, None),
         };
         admin::manage(cluster, &depart(true)).await.unwrap();
         assert!(
-            admin::manage_via(1, &depart(false))
+            admin::manage_via(NodeId(1), &depart(false))
                 .await
                 .unwrap_err()
                 .contains("cluster remove 4 --cancel")
@@ -161,14 +165,18 @@ fn dead_node_with_the_only_replica_is_removed_only_with_consent() {
             .remove(0)
             .stalled;
         assert!(stalled[0].reason.contains("start that node"), "{stalled:?}");
-        let lossy = admin::manage(cluster, &ClusterRequest::AcceptDataLoss { node: 4 }).await;
+        let lossy =
+            admin::manage(cluster, &ClusterRequest::AcceptDataLoss { node: NodeId(4) }).await;
         assert_eq!(
             lossy,
             Ok(ClusterResponse::UncleanElections(vec![
                 stalled[0].subject.clone()
             ]))
         );
-        await_image(cluster, |image| image.operations.removed.contains(&4)).await;
+        await_image(cluster, |image| {
+            image.operations.removed.contains(&NodeId(4))
+        })
+        .await;
         assert_eq!(Client::default().produce(0, (2, 0)).await, 0);
     });
 }
@@ -182,14 +190,14 @@ fn cluster_shrinks_to_one_node_and_restarts() {
             allows_fewer_replicas: true,
             ..departure(true, None)
         };
-        for node in [1, 3] {
+        for node in [1, 3].map(NodeId) {
             admin::manage(cluster, &ClusterRequest::Depart { node, departure })
                 .await
                 .unwrap();
             await_image(cluster, |image| image.operations.removed.contains(&node)).await;
             cluster.remove(node);
         }
-        cluster.kill(2, CrashPolicy::POWER_LOST);
+        cluster.kill(NodeId(2), CrashPolicy::POWER_LOST);
         cluster.start_all().await.unwrap();
         assert_eq!(Client::default().produce(0, (1, 1)).await, 1);
     });
@@ -199,10 +207,10 @@ fn cluster_shrinks_to_one_node_and_restarts() {
 fn reassignment_to_an_offline_node_says_so_and_can_be_cancelled() {
     simulate(async |cluster| {
         start_four(cluster).await;
-        create(cluster, &[&[1, 2, 3]], 2).await;
-        cluster.remove(4);
-        await_image(cluster, |image| !image.is_alive(4)).await;
-        reassign(cluster, &[4, 3, 2]).await;
+        create(cluster, &[&[1, 2, 3].map(NodeId)], 2).await;
+        cluster.remove(NodeId(4));
+        await_image(cluster, |image| !image.is_alive(NodeId(4))).await;
+        reassign(cluster, &[4, 3, 2].map(NodeId)).await;
         let progress = admin::progress(cluster).await.unwrap();
         assert!(
             progress.reassignments[0]
@@ -211,11 +219,14 @@ fn reassignment_to_an_offline_node_says_so_and_can_be_cancelled() {
                 .unwrap()
                 .contains("node 4, which is offline")
         );
-        assert_eq!(admin::reassign_via(1, TOPIC, 0, None).await, Some(0));
+        assert_eq!(
+            admin::reassign_via(NodeId(1), TOPIC, 0, None).await,
+            Some(0)
+        );
         await_reassignment(cluster).await;
         assert_eq!(
             (partition(cluster).replicas, partition(cluster).leader),
-            (vec![1, 2, 3], 1)
+            (NODES.to_vec(), NodeId(1))
         );
     });
 }
@@ -225,7 +236,7 @@ fn throttle_limits_the_copy_but_not_the_producers() {
     const RATE: u64 = 100_000;
     simulate(async |cluster| {
         start_four(cluster).await;
-        let mut client = create(cluster, &[&[1, 2, 3]], 2).await;
+        let mut client = create(cluster, &[&[1, 2, 3].map(NodeId)], 2).await;
         client.value_bytes = 50_000;
         for sequence in 1..=20 {
             client.produce(0, (1, sequence)).await;
@@ -239,7 +250,7 @@ fn throttle_limits_the_copy_but_not_the_producers() {
         )
         .await;
         let began = rt::now();
-        reassign(cluster, &[1, 2, 4]).await;
+        reassign(cluster, &[1, 2, 4].map(NodeId)).await;
         client.produce(0, (1, 21)).await;
         assert!(rt::now() - began < Duration::from_secs(1));
         await_reassignment(cluster).await;
@@ -252,7 +263,7 @@ fn throttle_limits_the_copy_but_not_the_producers() {
 fn replicas_and_vote_of_a_lost_node_move_to_other_nodes() {
     simulate(async |cluster| {
         start_four(cluster).await;
-        create(cluster, &[&[1, 2, 3]], 2).await;
+        create(cluster, &[&[1, 2, 3].map(NodeId)], 2).await;
         configure(
             cluster,
             BalancerSettings {
@@ -261,14 +272,14 @@ fn replicas_and_vote_of_a_lost_node_move_to_other_nodes() {
             },
         )
         .await;
-        cluster.remove(3);
+        cluster.remove(NodeId(3));
         sleep_ms(15_000).await;
-        assert_eq!(partition(cluster).replicas, [1, 2, 3]);
+        assert_eq!(partition(cluster).replicas, [1, 2, 3].map(NodeId));
         await_image(cluster, |image| {
-            image.summary().load(3).replicas == 0 && voters(image) == [1, 2, 4]
+            image.summary().load(NodeId(3)).replicas == 0 && voters(image) == [1, 2, 4].map(NodeId)
         })
         .await;
-        assert_eq!(cluster.durable_end(4, TOPIC, 0), Some(1));
+        assert_eq!(cluster.durable_end(NodeId(4), TOPIC, 0), Some(1));
     });
 }
 
@@ -306,7 +317,7 @@ fn next_node_may_stop_only_once_the_last_one_is_in_sync() {
 /// Leaves a reassignment of partition 0 from nodes 1, 2, 3 to 4, 2, 3 in progress.
 async fn start_stalled_reassignment(cluster: &Cluster) -> Client {
     start_four(cluster).await;
-    let client = create(cluster, &[&[1, 2, 3]], 2).await;
+    let client = create(cluster, &[&[1, 2, 3].map(NodeId)], 2).await;
     configure(
         cluster,
         BalancerSettings {
@@ -315,7 +326,7 @@ async fn start_stalled_reassignment(cluster: &Cluster) -> Client {
         },
     )
     .await;
-    reassign(cluster, &[4, 2, 3]).await;
+    reassign(cluster, &[4, 2, 3].map(NodeId)).await;
     sleep_ms(1_000).await;
     assert!(partition(cluster).reassignment.is_some());
     client
@@ -327,13 +338,13 @@ fn topic_can_grow_and_be_recreated_during_a_reassignment() {
         start_stalled_reassignment(cluster).await;
         let (id, metadata) = (
             cluster.newest_image().topic(TOPIC).unwrap().id,
-            cluster.broker(1).metadata,
+            cluster.broker(NodeId(1)).metadata,
         );
         let propose = async |command| {
             let metadata = metadata.clone();
-            let proposing = cluster
-                .sim
-                .spawn_on(machine(1), async move { metadata.propose(command).await });
+            let proposing = cluster.sim.spawn_on(machine(NodeId(1)), async move {
+                metadata.propose(command).await
+            });
             proposing.outcome().await.unwrap().unwrap();
         };
         propose(Command::AddPartitions {
@@ -348,7 +359,7 @@ fn topic_can_grow_and_be_recreated_during_a_reassignment() {
             admin::progress(cluster).await.unwrap().reassignment_count,
             0
         );
-        create(cluster, &[&[4, 1]], 2).await;
+        create(cluster, &[&[NodeId(4), NodeId(1)]], 2).await;
         assert_eq!(tags().await, [(1, 0)]);
     });
 }
@@ -358,17 +369,20 @@ fn offline_replica_blocks_neither_a_reassignment_nor_its_cancellation() {
     for cancels in [false, true] {
         simulate(async |cluster| {
             let mut client = start_stalled_reassignment(cluster).await;
-            cluster.remove(3);
-            await_image(cluster, |image| !image.is_alive(3)).await;
+            cluster.remove(NodeId(3));
+            await_image(cluster, |image| !image.is_alive(NodeId(3))).await;
             if cancels {
-                assert_eq!(admin::reassign_via(1, TOPIC, 0, None).await, Some(0));
+                assert_eq!(
+                    admin::reassign_via(NodeId(1), TOPIC, 0, None).await,
+                    Some(0)
+                );
             } else {
                 configure(cluster, BalancerSettings::default()).await;
             }
             await_reassignment(cluster).await;
             assert_eq!(
                 partition(cluster).replicas,
-                [if cancels { 1 } else { 4 }, 2, 3]
+                [if cancels { 1 } else { 4 }, 2, 3].map(NodeId)
             );
             assert_eq!(client.produce(0, (1, 0)).await, 0, "a retry is a duplicate");
             assert_eq!(client.produce(0, (1, 1)).await, 1);
@@ -458,7 +472,7 @@ fn node_with_the_stop_permit_redirects_clients_before_it_exits() {
                 .call(node, &request, 9)
                 .await
                 .map(|view| view.topics[0].partitions[0].leader_id);
-            assert_eq!(leader.ok(), takes_permit.then_some(other));
+            assert_eq!(leader.ok(), takes_permit.then_some(other.0));
             stopped.await.unwrap();
         });
     }

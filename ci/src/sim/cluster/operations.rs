@@ -10,6 +10,7 @@ use millrace_engine::api::{ClusterRequest, ClusterResponse};
 use millrace_meta::operations::Departure;
 use millrace_meta::{FeatureLevel, Image, QuorumRole};
 use millrace_rt as rt;
+use millrace_types::node_id::NodeId;
 use std::cell::Cell;
 use std::time::Duration;
 
@@ -79,7 +80,7 @@ impl Operator {
         let topic = self.any(&topics);
         let (via, index) = (self.any(&nodes), self.below(topic.partitions.len()) as i32);
         let count = (REPLICAS + usize::from(self.below(4) == 0)).min(nodes.len());
-        let to: Vec<i32> = (0..count)
+        let to: Vec<NodeId> = (0..count)
             .map(|_| nodes.swap_remove(self.below(nodes.len())))
             .collect();
         let code = admin::reassign_via(via, &topic.name, index, Some(&to)).await;
@@ -103,7 +104,7 @@ impl Operator {
         }
     }
 
-    fn staying(&self, image: &Image) -> Vec<i32> {
+    fn staying(&self, image: &Image) -> Vec<NodeId> {
         let nodes = image.brokers.iter().map(|broker| broker.id);
         nodes
             .filter(|node| !image.operations.is_departing(*node))
@@ -118,17 +119,17 @@ impl Operator {
         self.await_departures().await?;
         let image = self.cluster.newest_image();
         let staying = self.staying(&image);
-        let bootstraps = |node: &i32| {
+        let bootstraps = |node: &NodeId| {
             staying
                 .iter()
                 .filter(|n| *n != node && ADDRESSES.contains(n))
                 .count()
                 >= BOOTSTRAP_NODES_MIN
         };
-        let removable: Vec<i32> = staying.iter().copied().filter(bootstraps).collect();
+        let removable: Vec<NodeId> = staying.iter().copied().filter(bootstraps).collect();
         let (node, has_surplus) = (self.any(&removable), staying.len() > REPLICAS);
         let kind = self.below(8);
-        tracing::info!(kind, node, "an operation begins");
+        tracing::info!(kind, %node, "an operation begins");
         match kind {
             0 if has_surplus => self.depart(node, departure(false, None)).await,
             1 | 2 if has_surplus => self.depart(node, departure(true, None)).await,
@@ -168,7 +169,7 @@ impl Operator {
             .map_err(failed)
     }
 
-    async fn depart(&self, node: i32, departure: Departure) -> Check {
+    async fn depart(&self, node: NodeId, departure: Departure) -> Check {
         // Some partitions have four replicas.
         let departure = Departure {
             allows_fewer_replicas: true,
@@ -178,8 +179,8 @@ impl Operator {
             .await
     }
 
-    async fn add_node(&self) -> Result<i32, Violation> {
-        let node = self.next_node.replace(self.next_node.get() + 1);
+    async fn add_node(&self) -> Result<NodeId, Violation> {
+        let node = NodeId(self.next_node.replace(self.next_node.get() + 1));
         self.cluster.add(node, &self.cluster.nodes());
         self.cluster.start_all().await.map_err(failed)?;
         Ok(node)
@@ -205,7 +206,7 @@ impl Operator {
             .map_err(|error| failed(error.to_string()))
     }
 
-    async fn restart_with_permit(&self, node: i32) -> Check {
+    async fn restart_with_permit(&self, node: NodeId) -> Check {
         let request = ClusterRequest::MayStop {
             node,
             takes_permit: true,
@@ -258,7 +259,7 @@ impl Operator {
                 .iter()
                 .filter(|member| member.seat == QuorumRole::Voter);
             voters.count() >= NODES.len()
-                && partitions.all(|p| p.leader >= 0 && p.isr.len() >= REPLICAS)
+                && partitions.all(|p| p.leader != NodeId::NONE && p.isr.len() >= REPLICAS)
         };
         self.until("the cluster does not regain its redundancy", is_redundant)
             .await

@@ -11,6 +11,7 @@ use millrace_meta::operations::BalancerSettings;
 use millrace_rt::sim::{CrashPolicy, FaultOn, SimConfig};
 use millrace_rt::{self as rt, Class};
 use millrace_types::PartitionId;
+use millrace_types::node_id::NodeId;
 use millrace_wire::ErrorCode;
 use millrace_wire::alter_replica_log_dirs::{
     AlterReplicaLogDir, AlterReplicaLogDirTopic, AlterReplicaLogDirsRequest,
@@ -28,21 +29,21 @@ use millrace_wire::unregister_broker::UnregisterBrokerRequest;
 use std::path::Path;
 use std::time::Duration;
 
-async fn kill_and_await_fencing(cluster: &Cluster, node: i32) {
+async fn kill_and_await_fencing(cluster: &Cluster, node: NodeId) {
     cluster.kill(node, CrashPolicy::Process);
     let is_fenced = || cluster.images().iter().all(|image| !image.is_alive(node));
     assert!(cluster.until(is_fenced).await);
 }
 
 /// The counts of a node's first shard, and how many of the first `partitions` of [`TOPIC`] map to that shard.
-fn health(cluster: &Cluster, node: i32, partitions: i32) -> (ReplicationHealth, u64) {
+fn health(cluster: &Cluster, node: NodeId, partitions: i32) -> (ReplicationHealth, u64) {
     let broker = cluster.broker(node);
     let topic = broker.image().topic(TOPIC).unwrap().id;
     let mapped = (0..partitions).filter(|index| broker.owner(PartitionId::new(topic, *index)) == 0);
     (broker.metrics().replication, mapped.count() as u64)
 }
 
-pub(super) async fn report(cluster: &Cluster, node: i32) -> NodeReport {
+pub(super) async fn report(cluster: &Cluster, node: NodeId) -> NodeReport {
     let metadata = cluster.broker(node).metadata;
     let collect = async move { NodeReport::collect(&metadata).await };
     let outcome = cluster.sim.spawn_on(machine(node), collect).outcome().await;
@@ -53,12 +54,12 @@ pub(super) async fn report(cluster: &Cluster, node: i32) -> NodeReport {
 fn partitions_of_a_dead_node_are_counted_offline_once() {
     simulate(async |cluster| {
         start(cluster).await;
-        create(cluster, &[&[2][..]; 6], 1).await;
-        kill_and_await_fencing(cluster, 2).await;
-        let (counts, expected) = health(cluster, 1, 6);
+        create(cluster, &[&[NodeId(2)][..]; 6], 1).await;
+        kill_and_await_fencing(cluster, NodeId(2)).await;
+        let (counts, expected) = health(cluster, NodeId(1), 6);
         assert!(expected > 0);
         assert_eq!((counts.offline, counts.is_isolated), (expected, false));
-        assert_eq!(health(cluster, 3, 6).0.offline, 0);
+        assert_eq!(health(cluster, NodeId(3), 6).0.offline, 0);
     });
 }
 
@@ -66,8 +67,8 @@ fn partitions_of_a_dead_node_are_counted_offline_once() {
 fn tools_see_the_fenced_node_and_the_last_isr() {
     simulate(async |cluster| {
         start(cluster).await;
-        create(cluster, &[&[2], &[2]], 1).await;
-        kill_and_await_fencing(cluster, 2).await;
+        create(cluster, &[&[NodeId(2)], &[NodeId(2)]], 1).await;
+        kill_and_await_fencing(cluster, NodeId(2)).await;
         for (include_fenced_brokers, expected) in [
             (false, &[(1, false), (3, false)][..]),
             (true, &[(1, false), (3, false), (2, true)]),
@@ -76,7 +77,7 @@ fn tools_see_the_fenced_node_and_the_last_isr() {
                 include_fenced_brokers,
                 ..Default::default()
             };
-            let brokers = call(1, &request, 2).await.brokers;
+            let brokers = call(NodeId(1), &request, 2).await.brokers;
             let listed: Vec<_> = brokers.iter().map(|b| (b.broker_id, b.is_fenced)).collect();
             assert_eq!(listed, expected);
         }
@@ -84,14 +85,14 @@ fn tools_see_the_fenced_node_and_the_last_isr() {
             topics: None,
             ..Default::default()
         };
-        let metadata = call(1, &all, 12).await;
+        let metadata = call(NodeId(1), &all, 12).await;
         let offline = &metadata.topics[0].partitions[0];
         assert_eq!((offline.leader_id, &offline.isr_nodes[..]), (-1, &[2][..]));
         for (broker_id, reason) in [
             (2, "it has replicas of t-0, t-1"),
             (9, "not currently registered"),
         ] {
-            let response = call(1, &UnregisterBrokerRequest { broker_id }, 0).await;
+            let response = call(NodeId(1), &UnregisterBrokerRequest { broker_id }, 0).await;
             let message = response.error_message.unwrap();
             assert!(message.contains(reason), "{}", &*message);
         }
@@ -102,11 +103,11 @@ fn tools_see_the_fenced_node_and_the_last_isr() {
 fn voters_and_observers_report_the_loss_of_the_quorum() {
     simulate(async |cluster| {
         start(cluster).await;
-        cluster.add(4, &[1]);
+        cluster.add(NodeId(4), &[NodeId(1)]);
         cluster.start_all().await.unwrap();
-        create(cluster, &[&[1, 2, 4][..]; 6], 2).await;
-        assert!(report(cluster, 4).await.has_quorum);
-        for node in [2, 3] {
+        create(cluster, &[&[1, 2, 4].map(NodeId)[..]; 6], 2).await;
+        assert!(report(cluster, NodeId(4)).await.has_quorum);
+        for node in [2, 3].map(NodeId) {
             cluster.kill(node, CrashPolicy::Process);
         }
         sleep_ms(5_000).await;
@@ -116,10 +117,13 @@ fn voters_and_observers_report_the_loss_of_the_quorum() {
                 partitions: vec![AskedPartition { partition_index: 0 }],
             }],
         };
-        for node in [1, 4] {
+        for node in [1, 4].map(NodeId) {
             assert!(health(cluster, node, 6).0.is_isolated, "node {node}");
             let report = report(cluster, node).await;
-            assert_eq!((report.has_quorum, report.unreachable), (false, vec![2, 3]));
+            assert_eq!(
+                (report.has_quorum, report.unreachable),
+                (false, vec![NodeId(2), NodeId(3)])
+            );
             let response = call(node, &request, 2).await;
             let quorum = &response.topics[0].partitions[0];
             let voters = quorum.current_voters.iter();
@@ -127,7 +131,7 @@ fn voters_and_observers_report_the_loss_of_the_quorum() {
             let caught_up: Vec<i32> = caught_up.map(|voter| voter.replica_id).collect();
             assert_eq!((quorum.leader_id, caught_up), (-1, vec![1]), "node {node}");
         }
-        let (counts, expected) = health(cluster, 1, 6);
+        let (counts, expected) = health(cluster, NodeId(1), 6);
         assert!(expected > 0);
         assert_eq!(counts.under_replicated, expected);
     });
@@ -143,7 +147,7 @@ fn any_node_serves_tools_that_bootstrap_from_a_controller() {
         };
         let response = call(other, &request, 1).await;
         assert_eq!((response.error_code, response.endpoint_type), (0, 2));
-        assert_eq!(response.controller_id, controller);
+        assert_eq!(response.controller_id, controller.0);
         assert_eq!(response.brokers.len(), 3);
         let request = IncrementalAlterConfigsRequest {
             resources: vec![AlterConfigsResource {
@@ -168,8 +172,8 @@ fn any_node_serves_tools_that_bootstrap_from_a_controller() {
 fn share_fetch_to_a_node_without_a_replica_names_the_leader() {
     simulate(async |cluster| {
         start(cluster).await;
-        create(cluster, &[&[2]], 1).await;
-        let topic = cluster.broker(1).image().topic(TOPIC).unwrap().id;
+        create(cluster, &[&[NodeId(2)]], 1).await;
+        let topic = cluster.broker(NodeId(1)).image().topic(TOPIC).unwrap().id;
         let wanted = ShareFetchTopic {
             topic_id: uuid::Uuid::from_bytes(topic.0),
             partitions: vec![ShareFetchPartition::default()],
@@ -182,7 +186,7 @@ fn share_fetch_to_a_node_without_a_replica_names_the_leader() {
             topics: vec![wanted],
             ..Default::default()
         };
-        let response = call(1, &request, 1).await;
+        let response = call(NodeId(1), &request, 1).await;
         let result = &response.responses[0].partitions[0];
         assert_eq!(result.error_code, ErrorCode::NotLeaderOrFollower.code());
         assert_eq!(result.current_leader.leader_id, 2);
@@ -192,11 +196,11 @@ fn share_fetch_to_a_node_without_a_replica_names_the_leader() {
 #[test]
 fn move_of_an_absent_replica_fails_only_with_several_directories() {
     simulate(async |cluster| {
-        let disk = cluster.sim.disk_of(machine(3));
+        let disk = cluster.sim.disk_of(machine(NodeId(3)));
         disk.mount(Path::new("/disk2"), None);
-        cluster.set_more_data_dirs(3, &["/disk2"]);
+        cluster.set_more_data_dirs(NodeId(3), &["/disk2"]);
         start(cluster).await;
-        create(cluster, &[&[2]], 1).await;
+        create(cluster, &[&[NodeId(2)]], 1).await;
         let request = AlterReplicaLogDirsRequest {
             dirs: vec![AlterReplicaLogDir {
                 path: "/data".into(),
@@ -206,7 +210,10 @@ fn move_of_an_absent_replica_fails_only_with_several_directories() {
                 }],
             }],
         };
-        for (node, expected) in [(1, ErrorCode::None), (3, ErrorCode::ReplicaNotAvailable)] {
+        for (node, expected) in [
+            (NodeId(1), ErrorCode::None),
+            (NodeId(3), ErrorCode::ReplicaNotAvailable),
+        ] {
             let response = call(node, &request, 2).await;
             let code = response.results[0].partitions[0].error_code;
             assert_eq!(code, expected.code(), "node {node}");
@@ -214,14 +221,14 @@ fn move_of_an_absent_replica_fails_only_with_several_directories() {
     });
 }
 
-pub(super) async fn fill_disk(cluster: &Cluster, node: i32) {
+pub(super) async fn fill_disk(cluster: &Cluster, node: NodeId) {
     let disk = cluster.sim.disk_of(machine(node));
     disk.set_capacity(disk.used() + (16 << 20));
     sleep_ms(3_000).await;
     assert!(report(cluster, node).await.is_disk_full);
 }
 
-pub(super) fn free_disk(cluster: &Cluster, node: i32) {
+pub(super) fn free_disk(cluster: &Cluster, node: NodeId) {
     let disk = cluster.sim.disk_of(machine(node));
     disk.set_capacity(SimConfig::default().disk_bytes);
 }
@@ -306,8 +313,8 @@ fn controller_without_disk_space_does_not_warn_at_every_tick() {
 fn waiting_fetch_learns_of_a_new_leader_only_by_fetching_again() {
     simulate(async |cluster| {
         start(cluster).await;
-        create(cluster, &[&[1, 2, 3]], 2).await;
-        let topic = cluster.broker(1).image().topic(TOPIC).unwrap().id;
+        create(cluster, &[&[1, 2, 3].map(NodeId)], 2).await;
+        let topic = cluster.broker(NodeId(1)).image().topic(TOPIC).unwrap().id;
         let mut request = FetchRequest {
             session_epoch: 0,
             min_bytes: 1,
@@ -322,13 +329,13 @@ fn waiting_fetch_learns_of_a_new_leader_only_by_fetching_again() {
             }],
             ..Default::default()
         };
-        let mut conn = Conn::open_at(client_address(1)).await.unwrap();
+        let mut conn = Conn::open_at(client_address(NodeId(1))).await.unwrap();
         request.session_id = conn.call(&request, 16).await.unwrap().session_id;
         (request.session_epoch, request.max_wait_ms) = (1, 2_000);
         let moved = cluster.clone();
         rt::spawn(Class::Background, async move {
             sleep_ms(100).await;
-            moved.lead(TOPIC, 0, 2).await;
+            moved.lead(TOPIC, 0, NodeId(2)).await;
         });
         let interrupted = conn.call(&request, 16).await.unwrap();
         assert_eq!((interrupted.error_code, interrupted.responses), (0, vec![]));

@@ -9,6 +9,7 @@ use super::nodes::{Cluster, machine};
 use crate::sim::invariants::Violation;
 use millrace_engine::api::NodeReport;
 use millrace_rt as rt;
+use millrace_types::node_id::NodeId;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -52,7 +53,7 @@ impl Fault {
         Fault::LossyInterface,
     ];
 
-    pub fn inject(self, cluster: &Cluster, [sick, a, b]: [i32; 3]) {
+    pub fn inject(self, cluster: &Cluster, [sick, a, b]: [NodeId; 3]) {
         let (net, here, ms) = (cluster.sim.net(), machine(sick), Duration::from_millis);
         let others = cluster
             .nodes()
@@ -78,7 +79,7 @@ impl Fault {
     }
 }
 
-pub fn delay_disk(cluster: &Cluster, node: i32, delay: Duration) {
+pub fn delay_disk(cluster: &Cluster, node: NodeId, delay: Duration) {
     cluster
         .sim
         .disk_of(machine(node))
@@ -86,7 +87,7 @@ pub fn delay_disk(cluster: &Cluster, node: i32, delay: Duration) {
 }
 
 /// Whether the status that `observer` collects names `sick`.
-pub async fn is_named(cluster: &Cluster, observer: i32, sick: i32) -> bool {
+pub async fn is_named(cluster: &Cluster, observer: NodeId, sick: NodeId) -> bool {
     let metadata = cluster.broker(observer).metadata;
     let collect = async move { NodeReport::collect(&metadata).await };
     let outcome = cluster
@@ -101,7 +102,7 @@ pub async fn is_named(cluster: &Cluster, observer: i32, sick: i32) -> bool {
         || status
             .faults
             .iter()
-            .any(|fault| fault.node.0 == sick || fault.message.contains(&format!("node {sick}")))
+            .any(|fault| fault.node == sick || fault.message.contains(&format!("node {sick}")))
 }
 
 /// When each client of a run last completed an operation, by its kind and number.

@@ -7,6 +7,7 @@ use millrace_meta::{Command, Image, PartitionMeta};
 use millrace_rt as rt;
 use millrace_rt::sim::{CrashPolicy, Sim, SimConfig, Traffic};
 use millrace_types::TopicId;
+use millrace_types::node_id::NodeId;
 use std::path::Path;
 use std::time::Duration;
 
@@ -51,11 +52,11 @@ pub fn measure(
     let cluster = Cluster::new(&sim);
     cluster.set_racks(RACKS);
     sim.block_on(async {
-        for node in 1..=nodes as i32 {
+        for node in (1..=nodes as i32).map(NodeId) {
             cluster.set_shards(node, 1);
         }
         cluster.start_all().await?;
-        for node in NODES.len() as i32 + 1..=nodes as i32 {
+        for node in (NODES.len() as i32 + 1..=nodes as i32).map(NodeId) {
             cluster.add(node, &NODES);
         }
         cluster.start_all().await?;
@@ -92,7 +93,11 @@ fn rates(before: Traffic, after: Traffic, elapsed: Duration) -> String {
     )
 }
 
-async fn create_topics(cluster: &Cluster, controller: i32, partitions: u32) -> Result<(), String> {
+async fn create_topics(
+    cluster: &Cluster,
+    controller: NodeId,
+    partitions: u32,
+) -> Result<(), String> {
     for first in (0..partitions).step_by(TOPIC_PARTITIONS as usize) {
         let command = Command::CreateTopic {
             id: TopicId::from_random(cluster.sim.random(), cluster.sim.random()),
@@ -143,11 +148,11 @@ async fn time_until(
 /// The controller's rack loses power: no connection is reset. Returns the failover time.
 async fn lose_rack(
     cluster: &Cluster,
-    controller: i32,
+    controller: NodeId,
     report: &mut dyn FnMut(String),
 ) -> Result<Duration, String> {
-    let in_rack = |node: &i32| cluster.rack(*node) == cluster.rack(controller);
-    let (lost, others): (Vec<i32>, Vec<i32>) = cluster.nodes().into_iter().partition(in_rack);
+    let in_rack = |node: &NodeId| cluster.rack(*node) == cluster.rack(controller);
+    let (lost, others): (Vec<NodeId>, Vec<NodeId>) = cluster.nodes().into_iter().partition(in_rack);
     let links = || {
         lost.iter()
             .flat_map(|a| others.iter().map(|b| (machine(*a), machine(*b))))
@@ -156,7 +161,8 @@ async fn lose_rack(
     // A simulated crash resets connections, so it has to wait until the others have noticed the silence.
     lost.iter()
         .for_each(|node| cluster.sim.freeze(machine(*node)));
-    let is_writable = |_: &Image, p: &PartitionMeta| p.leader >= 0 && !p.isr.iter().any(in_rack);
+    let is_writable =
+        |_: &Image, p: &PartitionMeta| p.leader != NodeId::NONE && !p.isr.iter().any(in_rack);
     let took = time_until(cluster, "failover", is_writable).await?;
     report(format!(
         "a rack of {} nodes with the controller is lost: all partitions accept acks=all after {took:.1?}",

@@ -21,6 +21,7 @@ use crate::sim::write_through::{WriteThroughCounts, WriteThroughMode};
 use millrace_meta::{FeatureLevel, Image};
 use millrace_rt::sim::{Between, CrashPolicy, Sim, SimConfig};
 use millrace_rt::{self as rt, Class};
+use millrace_types::node_id::NodeId;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -238,8 +239,8 @@ async fn drive(
             started.map_err(|violation| load.violation.take().unwrap_or(violation))?;
         } else if round == 1 && seed.is_multiple_of(4) {
             // Others join while records come in.
-            let newcomer = cluster.nodes().len() as i32 + 1;
-            cluster.add(newcomer, &[1, 2]);
+            let newcomer = NodeId(cluster.nodes().len() as i32 + 1);
+            cluster.add(newcomer, &[NodeId(1), NodeId(2)]);
         }
         if let Some(disks) = disks {
             // A producer that has found a violation stops, which looks like a stuck partition.
@@ -319,7 +320,7 @@ async fn drive(
             cluster.kill(partition.leader, CrashPolicy::Process);
             let leads = || {
                 let now = cluster.partition(TOPIC, 0);
-                now.is_some_and(|now| ![-1, partition.leader].contains(&now.leader))
+                now.is_some_and(|now| ![NodeId::NONE, partition.leader].contains(&now.leader))
             };
             if !cluster.until(leads).await {
                 return Err(stuck("nobody leads after a loss", cluster));

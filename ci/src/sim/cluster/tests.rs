@@ -15,6 +15,7 @@ use millrace_engine::api::locate;
 use millrace_meta::QuorumRole;
 use millrace_rt as rt;
 use millrace_rt::sim::{CrashPolicy, MachineId, Sim, SimConfig};
+use millrace_types::node_id::NodeId;
 use std::path::Path;
 use std::time::Duration;
 
@@ -276,15 +277,15 @@ fn single_node_grows_into_a_cluster() {
     for seed in 0..3 {
         let sim = Sim::new(seed, SimConfig::default());
         let cluster = Cluster::of(&sim, &[]);
-        cluster.add(1, &[]);
+        cluster.add(NodeId(1), &[]);
         sim.block_on(async {
             cluster.start_all().await.unwrap();
             let mut client = Client::default();
             client.create_with(1, 1, &[]).await;
             client.produce(0, (1, 0)).await;
             client.commit(7).await;
-            cluster.add(2, &[1]);
-            cluster.add(3, &[1]);
+            cluster.add(NodeId(2), &[NodeId(1)]);
+            cluster.add(NodeId(3), &[NodeId(1)]);
             cluster.start_all().await.unwrap();
             let votes = || {
                 let image = cluster.images()[0].clone();
@@ -296,7 +297,7 @@ fn single_node_grows_into_a_cluster() {
             let replicas = || cluster.partition(GROUP_TOPIC, 0).unwrap().replicas.len();
             assert!(cluster.until(|| replicas() == 3).await);
             assert!(cluster.wait_for_full_isr(GROUP_TOPIC).await);
-            cluster.kill(1, CrashPolicy::Process);
+            cluster.kill(NodeId(1), CrashPolicy::Process);
             assert_eq!(client.committed().await, 7);
             cluster.start_all().await.unwrap();
             assert_eq!(client.read(0).await.expect("an answer").len(), 2);
@@ -310,10 +311,10 @@ fn isolated_seed_does_not_block_joining() {
     let cluster = Cluster::new(&sim);
     sim.block_on(async {
         cluster.start_all().await.unwrap();
-        sim.net().partition(machine(1), machine(2));
-        sim.net().partition(machine(1), machine(3));
+        sim.net().partition(machine(NodeId(1)), machine(NodeId(2)));
+        sim.net().partition(machine(NodeId(1)), machine(NodeId(3)));
         // It answers the newcomer, though it can let nobody in.
-        cluster.add(4, &[1, 2]);
+        cluster.add(NodeId(4), &[NodeId(1), NodeId(2)]);
         let started = rt::timeout(CONVERGENCE_TIMEOUT, cluster.start_all()).await;
         started
             .expect("node 4 joins with the help of node 2")
@@ -327,7 +328,7 @@ fn concurrently_joining_nodes_get_distinct_ids() {
     let cluster = Cluster::new(&sim);
     sim.block_on(async {
         cluster.start_all().await.unwrap();
-        let numbers = [4, 5, 6].map(|node| {
+        let numbers = [4, 5, 6].map(NodeId).map(|node| {
             let options = joining_options(&sim, node);
             let picking = async move {
                 let dir = Path::new("/data");
@@ -368,14 +369,14 @@ fn empty_disk_is_fully_replicated() {
             assert_eq!(client.read(0).await.expect("an answer").len(), 1);
             assert_eq!(client.read(1).await.expect("an answer").len(), 1);
             // A replaced disk takes its place again, and so does the one that it has displaced.
-            cluster.kill(2, CrashPolicy::Process);
-            let newest = cluster.take_disk(2);
+            cluster.kill(NodeId(2), CrashPolicy::Process);
+            let newest = cluster.take_disk(NodeId(2));
             let oldest = MachineId(newest.0 - 2);
-            cluster.exchange_disk(2, oldest);
+            cluster.exchange_disk(NodeId(2), oldest);
             cluster.start_all().await.unwrap();
             assert!(cluster.wait_for_full_isr(TOPIC).await);
-            cluster.kill(2, CrashPolicy::Process);
-            cluster.exchange_disk(2, newest);
+            cluster.kill(NodeId(2), CrashPolicy::Process);
+            cluster.exchange_disk(NodeId(2), newest);
             cluster.start_all().await.unwrap();
             assert!(cluster.wait_for_full_isr(TOPIC).await);
         });
@@ -440,7 +441,7 @@ fn stopping_node_transfers_leadership_first() {
             let old = cluster.partition(TOPIC, 0).unwrap().leader;
             cluster.stop(old).await.unwrap();
             let now = cluster.partition(TOPIC, 0).unwrap().leader;
-            assert!(now >= 0 && now != old, "seed {seed}: {now}");
+            assert!(now != NodeId::NONE && now != old, "seed {seed}: {now}");
             let stopped = rt::now();
             assert_eq!(client.produce(0, (1, 1)).await, 1);
             let took = rt::now() - stopped;
@@ -466,7 +467,7 @@ fn truncation_survives_a_crash() {
             let old = cluster.partition(TOPIC, 0).unwrap().leader;
             let leads = || cluster.partition(TOPIC, 0).unwrap().leader == old;
             let others = NODES.into_iter().filter(|node| *node != old);
-            let others: Vec<i32> = others.collect();
+            let others: Vec<NodeId> = others.collect();
             for other in &others {
                 sim.net().partition(machine(old), machine(*other));
             }
@@ -572,7 +573,7 @@ fn operator_can_accept_data_loss() {
         client.produce(0, (1, 1)).await;
         cluster.remove(last);
         cluster.start_all().await.unwrap();
-        assert!(cluster.until(|| partition().leader == -1).await);
+        assert!(cluster.until(|| partition().leader == NodeId::NONE).await);
         let asked = cluster.nodes()[0];
         assert_eq!(client.elect_unclean(asked, 0).await, 0);
         assert_eq!(client.produce(0, (2, 0)).await, 1);

@@ -8,6 +8,7 @@ use super::timestamps;
 use crate::sim::invariants::{Check, Violation, liveness};
 use bytes::Bytes;
 use millrace_rt as rt;
+use millrace_types::node_id::NodeId;
 use millrace_wire::add_partitions_to_txn::*;
 use millrace_wire::batch::{Batch, BatchBuilder};
 use millrace_wire::compress::Compression;
@@ -90,7 +91,10 @@ impl Producer {
                 continue;
             };
             if found.error_code == 0
-                && let Ok(response) = self.client.call(found.node_id, request, version).await
+                && let Ok(response) = self
+                    .client
+                    .call(NodeId(found.node_id), request, version)
+                    .await
             {
                 match code_of(&response) {
                     0 => return Ok(response),
@@ -243,21 +247,21 @@ impl Producer {
     }
 
     /// Whether `node` confirms that the partitions are in the transaction.
-    pub async fn is_added_by(&mut self, node: i32) -> bool {
+    pub async fn is_added_by(&mut self, node: NodeId) -> bool {
         let add = self.add();
         let response = self.client.call(node, &add, 3).await;
         response.is_ok_and(|response| code_of_add(&response) == 0)
     }
 
     /// Whether `node` confirms a commit.
-    pub async fn is_committed_by(&mut self, node: i32) -> bool {
+    pub async fn is_committed_by(&mut self, node: NodeId) -> bool {
         let end = self.end(true);
         let response = self.client.call(node, &end, 3).await;
         response.is_ok_and(|response| response.error_code == 0)
     }
 
     /// Sends a commit request to a coordinator, and disconnects before the response.
-    pub async fn commit_and_disconnect(mut self, coordinator: i32) {
+    pub async fn commit_and_disconnect(mut self, coordinator: NodeId) {
         let end = self.end(true);
         let asked = self.client.call(coordinator, &end, 3);
         let _nobody_hears_it = rt::timeout(Duration::from_millis(100), asked).await;

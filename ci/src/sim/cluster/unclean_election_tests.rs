@@ -6,6 +6,7 @@ use super::nodes::{ADDRESSES, Cluster, NODES, machine};
 use super::rules::scenario::{create, sleep_ms, start, tags};
 use millrace_meta::{Command, ConfigEdit, FeatureLevel};
 use millrace_rt::sim::{Sim, SimConfig};
+use millrace_types::node_id::NodeId;
 use std::time::Duration;
 
 /// Records that the second replica has. The third has one more, and the first has none.
@@ -21,13 +22,13 @@ enum Cause {
 
 /// Leaves the partition without a leader: its first replica is empty, its second lags, and the
 /// third, which is the only ISR member, is dead. Returns the three.
-async fn lose_the_isr(cluster: &Cluster, client: &mut Client) -> [i32; 3] {
+async fn lose_the_isr(cluster: &Cluster, client: &mut Client) -> [NodeId; 3] {
     cluster.start_all().await.unwrap();
     client.create(1, 1).await;
     let is_known = || cluster.images().iter().all(|i| i.topic(TOPIC).is_some());
     assert!(cluster.until(is_known).await);
     let partition = || cluster.partition(TOPIC, 0).unwrap();
-    let replicas: [i32; 3] = partition().replicas.try_into().unwrap();
+    let replicas: [NodeId; 3] = partition().replicas.try_into().unwrap();
     let [empty, lagging, last] = replicas;
     cluster.remove(empty);
     assert!(cluster.until(|| !partition().isr.contains(&empty)).await);
@@ -44,7 +45,7 @@ async fn lose_the_isr(cluster: &Cluster, client: &mut Client) -> [i32; 3] {
     let is_settled = || {
         cluster.images().iter().all(|image| {
             let leader = image.topic(TOPIC).unwrap().partitions[0].leader;
-            leader == -1 && image.is_alive(empty) && image.is_alive(lagging)
+            leader == NodeId::NONE && image.is_alive(empty) && image.is_alive(lagging)
         })
     };
     assert!(cluster.until(is_settled).await);
@@ -55,7 +56,7 @@ async fn lose_the_isr(cluster: &Cluster, client: &mut Client) -> [i32; 3] {
 fn records_after_election(seed: u64, level: FeatureLevel, cause: Cause) -> usize {
     let sim = Sim::new(seed, SimConfig::default());
     let cluster = Cluster::of(&sim, &ADDRESSES);
-    cluster.limit_feature_level(1, level);
+    cluster.limit_feature_level(NodeId(1), level);
     sim.block_on(async {
         let mut client = Client::default();
         let [empty, _, last] = lose_the_isr(&cluster, &mut client).await;
@@ -74,7 +75,7 @@ fn records_after_election(seed: u64, level: FeatureLevel, cause: Cause) -> usize
                 cluster.accept_lost_disks();
             }
         }
-        let has_leader = || cluster.partition(TOPIC, 0).unwrap().leader >= 0;
+        let has_leader = || cluster.partition(TOPIC, 0).unwrap().leader != NodeId::NONE;
         if !matches!(cause, Cause::DiskReplaced) {
             assert!(cluster.until(has_leader).await);
         }
@@ -127,7 +128,7 @@ fn no_leader_is_elected_while_a_live_replica_has_not_reported() {
         let electing = async move { elections.elect_unclean(&[id]).await };
         let elected = sim.spawn_on(machine(asked), electing).outcome().await;
         assert_eq!(elected, Some(Ok(())));
-        assert_eq!(cluster.partition(TOPIC, 0).unwrap().leader, -1);
+        assert_eq!(cluster.partition(TOPIC, 0).unwrap().leader, NodeId::NONE);
     });
 }
 
@@ -137,7 +138,7 @@ fn loss_during_a_restart_of_all_nodes_is_logged_once_by_each() {
     let cluster = Cluster::new(&sim);
     sim.block_on(async {
         start(&cluster).await;
-        create(&cluster, &[&[1]], 1).await;
+        create(&cluster, &[&[NodeId(1)]], 1).await;
     });
     cluster.accept_lost_disks();
     let warnings_after_restart = |fault: &dyn Fn()| {
@@ -158,14 +159,14 @@ fn loss_during_a_restart_of_all_nodes_is_logged_once_by_each() {
     };
     assert_eq!(
         warnings_after_restart(&|| {
-            cluster.take_disk(1);
+            cluster.take_disk(NodeId(1));
         }),
         3
     );
     assert_eq!(warnings_after_restart(&|| ()), 0);
     let file = std::path::Path::new("/data/accepted-losses.json");
     assert_eq!(
-        warnings_after_restart(&|| sim.disk_of(machine(2)).flip_bit(file, 60, 0)),
+        warnings_after_restart(&|| sim.disk_of(machine(NodeId(2))).flip_bit(file, 60, 0)),
         1
     );
 }

@@ -6,12 +6,12 @@
 use super::captured_log::with_warnings;
 use super::client::{Client, TOPIC};
 use super::nodes::{CONVERGENCE_TIMEOUT, Cluster, NODES, machine};
-use millrace_base::node_id::NodeId;
 use millrace_engine::api::{Blocker, UpgradeError};
 use millrace_meta::FeatureLevel;
 use millrace_rt::sim::{CrashPolicy, Sim, SimConfig};
 use millrace_rt::{self as rt, Class};
 use millrace_storage::manifest::Manifest;
+use millrace_types::node_id::NodeId;
 use std::cell::Cell;
 use std::path::Path;
 use std::rc::Rc;
@@ -21,7 +21,7 @@ const OLD: FeatureLevel = FeatureLevel::V0;
 const NEW: FeatureLevel = FeatureLevel::LATEST;
 const OLD_LEVELS: [FeatureLevel; 2] = [FeatureLevel::V0, FeatureLevel::V1];
 
-fn with_old_cluster<T>(seed: u64, upgraded: &[i32], test: impl AsyncFnOnce(&Cluster) -> T) -> T {
+fn with_old_cluster<T>(seed: u64, upgraded: &[NodeId], test: impl AsyncFnOnce(&Cluster) -> T) -> T {
     with_cluster_at(OLD, seed, upgraded, test)
 }
 
@@ -29,7 +29,7 @@ fn with_old_cluster<T>(seed: u64, upgraded: &[i32], test: impl AsyncFnOnce(&Clus
 fn with_cluster_at<T>(
     old: FeatureLevel,
     seed: u64,
-    upgraded: &[i32],
+    upgraded: &[NodeId],
     test: impl AsyncFnOnce(&Cluster) -> T,
 ) -> T {
     let sim = Sim::new(seed, SimConfig::default());
@@ -47,26 +47,25 @@ fn with_cluster_at<T>(
     })
 }
 
-async fn restart(cluster: &Cluster, node: i32, release: FeatureLevel) {
+async fn restart(cluster: &Cluster, node: NodeId, release: FeatureLevel) {
     cluster.stop(node).await.unwrap();
     cluster.limit_feature_level(node, release);
     cluster.start_all().await.unwrap();
     assert!(cluster.wait_for_full_isr(TOPIC).await);
 }
 
-async fn raise(cluster: &Cluster, without: &'static [i32]) -> Result<(), UpgradeError> {
+async fn raise(cluster: &Cluster, without: &'static [NodeId]) -> Result<(), UpgradeError> {
     raise_to(cluster, NEW, without).await
 }
 
 async fn raise_to(
     cluster: &Cluster,
     level: FeatureLevel,
-    without: &'static [i32],
+    without: &'static [NodeId],
 ) -> Result<(), UpgradeError> {
-    let upgrades = cluster.broker(1).upgrades;
-    let without = Vec::from_iter(without.iter().copied().map(NodeId));
-    let raising = async move { upgrades.raise(level, &without, false).await };
-    let raising = cluster.sim.spawn_on(machine(1), raising);
+    let upgrades = cluster.broker(NodeId(1)).upgrades;
+    let raising = async move { upgrades.raise(level, without, false).await };
+    let raising = cluster.sim.spawn_on(machine(NodeId(1)), raising);
     raising.outcome().await.expect("node 1 runs")
 }
 
@@ -76,13 +75,13 @@ fn levels(cluster: &Cluster) -> Vec<FeatureLevel> {
 }
 
 /// The level of the manifest that would survive a power loss.
-fn disk_level(cluster: &Cluster, node: i32) -> FeatureLevel {
+fn disk_level(cluster: &Cluster, node: NodeId) -> FeatureLevel {
     let disk = cluster.sim.disk_of(machine(node));
     let bytes = disk.read_durable(Path::new("/data/manifest.json")).unwrap();
     Manifest::decode(&bytes).unwrap().feature_level()
 }
 
-async fn kill_and_wait_until_fenced(cluster: &Cluster, node: i32) {
+async fn kill_and_wait_until_fenced(cluster: &Cluster, node: NodeId) {
     cluster.kill(node, CrashPolicy::Process);
     let is_fenced = || cluster.images().iter().all(|image| !image.is_alive(node));
     assert!(cluster.until(is_fenced).await);
@@ -92,9 +91,9 @@ async fn kill_and_wait_until_fenced(cluster: &Cluster, node: i32) {
 fn cluster_bootstraps_at_the_highest_level_that_all_founders_support() {
     for (old_node, expected) in [
         (None, NEW),
-        (Some(1), OLD),
-        (Some(3), FeatureLevel::OLDEST_PEER),
-        (Some(2), FeatureLevel::OLDEST_PEER),
+        (Some(NodeId(1)), OLD),
+        (Some(NodeId(3)), FeatureLevel::OLDEST_PEER),
+        (Some(NodeId(2)), FeatureLevel::OLDEST_PEER),
     ] {
         let sim = Sim::new(1, SimConfig::default());
         let cluster = Cluster::new(&sim);
@@ -135,7 +134,7 @@ fn upgrade_rollback_and_upgrade_under_load_lose_nothing() {
             }
             is_done.set(true);
             let acknowledged = load.await;
-            cluster.stop(1).await.unwrap();
+            cluster.stop(NodeId(1)).await.unwrap();
             for node in NODES {
                 cluster.kill(node, CrashPolicy::POWER_LOST);
                 assert_eq!(disk_level(cluster, node), NEW);
@@ -150,19 +149,30 @@ fn upgrade_rollback_and_upgrade_under_load_lose_nothing() {
 
 #[test]
 fn member_with_the_old_release_blocks_the_upgrade() {
-    let attempt = |without| with_old_cluster(1, &[1, 2], async |c| raise(c, without).await);
+    let attempt = |without| {
+        with_old_cluster(1, &[NodeId(1), NodeId(2)], async |c| {
+            raise(c, without).await
+        })
+    };
     let blocked = Err(UpgradeError::Blocked(vec![Blocker::OldRelease {
         node: NodeId(3),
         supported: FeatureLevel::OLDEST_PEER,
     }]));
     assert_eq!(attempt(&[]), blocked);
-    assert_eq!(attempt(&[3]), blocked, "a running node cannot be left out");
-    assert_eq!(attempt(&[9]), Err(UpgradeError::NotAMember(NodeId(9))));
+    assert_eq!(
+        attempt(&[NodeId(3)]),
+        blocked,
+        "a running node cannot be left out"
+    );
+    assert_eq!(
+        attempt(&[NodeId(9)]),
+        Err(UpgradeError::NotAMember(NodeId(9)))
+    );
 }
 
 #[test]
 fn member_with_the_old_release_blocks_only_the_levels_that_it_lacks() {
-    with_old_cluster(1, &[1, 2], async |cluster| {
+    with_old_cluster(1, &[NodeId(1), NodeId(2)], async |cluster| {
         let supported = FeatureLevel::OLDEST_PEER;
         let blocked = UpgradeError::Blocked(vec![Blocker::OldRelease {
             node: NodeId(3),
@@ -177,14 +187,14 @@ fn member_with_the_old_release_blocks_only_the_levels_that_it_lacks() {
 #[test]
 fn member_before_0_3_0_is_rejected_with_the_remedy() {
     let ((), log) = with_warnings(|| {
-        with_old_cluster(1, &[1, 2], async |cluster| {
-            kill_and_wait_until_fenced(cluster, 3).await;
+        with_old_cluster(1, &[NodeId(1), NodeId(2)], async |cluster| {
+            kill_and_wait_until_fenced(cluster, NodeId(3)).await;
             let with_0_2_0 = cluster.clone().with_adjusted_config(|config| {
                 config.feature_level_max = FeatureLevel::V5;
             });
             let started = rt::timeout(Duration::from_secs(30), with_0_2_0.start_all()).await;
             assert!(started.is_none(), "{started:?}");
-            assert!(!cluster.broker(1).image().is_alive(3));
+            assert!(!cluster.broker(NodeId(1)).image().is_alive(NodeId(3)));
             Client::default().produce(0, (1, 0)).await;
         })
     });
@@ -200,26 +210,34 @@ fn member_before_0_3_0_is_rejected_with_the_remedy() {
 
 #[test]
 fn member_that_only_the_proposer_cannot_reach_is_not_left_out() {
-    with_old_cluster(1, &[1, 2], async |cluster| {
+    with_old_cluster(1, &[NodeId(1), NodeId(2)], async |cluster| {
         // Node 1 must not be the controller, which would fence node 3.
-        while cluster.controller().await != Some(2) {
-            let other = cluster.controller().await.filter(|node| *node == 3);
-            restart(cluster, other.unwrap_or(1), other.map_or(NEW, |_| OLD)).await;
+        while cluster.controller().await != Some(NodeId(2)) {
+            let other = cluster.controller().await.filter(|node| *node == NodeId(3));
+            restart(
+                cluster,
+                other.unwrap_or(NodeId(1)),
+                other.map_or(NEW, |_| OLD),
+            )
+            .await;
         }
-        cluster.sim.net().partition(machine(1), machine(3));
+        cluster
+            .sim
+            .net()
+            .partition(machine(NodeId(1)), machine(NodeId(3)));
         let blocked = UpgradeError::Blocked(vec![Blocker::NotFenced(NodeId(3))]);
-        assert_eq!(raise(cluster, &[3]).await, Err(blocked));
+        assert_eq!(raise(cluster, &[NodeId(3)]).await, Err(blocked));
     });
 }
 
 /// Raises the level without node 3, and starts that with the old release. Returns why it exits.
 async fn outdated_member_returns(cluster: &Cluster) -> Option<String> {
     let before = levels(cluster)[0];
-    kill_and_wait_until_fenced(cluster, 3).await;
+    kill_and_wait_until_fenced(cluster, NodeId(3)).await;
     let error = raise(cluster, &[]).await.unwrap_err().to_string();
     assert!(error.contains("--without 3"), "{error}");
     assert_eq!(levels(cluster), [before; 2]);
-    assert_eq!(raise(cluster, &[3]).await, Ok(()));
+    assert_eq!(raise(cluster, &[NodeId(3)]).await, Ok(()));
     rt::timeout(CONVERGENCE_TIMEOUT, cluster.start_all())
         .await?
         .err()
@@ -228,13 +246,13 @@ async fn outdated_member_returns(cluster: &Cluster) -> Option<String> {
 #[test]
 fn member_that_was_left_out_returns_only_with_the_new_release() {
     for old in OLD_LEVELS {
-        with_cluster_at(old, 1, &[1, 2], async |cluster| {
-            let registered = cluster.images()[0].incarnation(3);
+        with_cluster_at(old, 1, &[NodeId(1), NodeId(2)], async |cluster| {
+            let registered = cluster.images()[0].incarnation(NodeId(3));
             let error = outdated_member_returns(cluster).await.expect("it exits");
             assert!(error.contains("use the newer millrace"), "{error}");
-            assert_eq!(cluster.images()[0].incarnation(3), registered);
-            restart(cluster, 3, NEW).await;
-            assert_eq!(disk_level(cluster, 3), NEW);
+            assert_eq!(cluster.images()[0].incarnation(NodeId(3)), registered);
+            restart(cluster, NodeId(3), NEW).await;
+            assert_eq!(disk_level(cluster, NodeId(3)), NEW);
         });
     }
 }
@@ -244,10 +262,10 @@ fn member_that_was_left_out_returns_only_with_the_new_release() {
 async fn outdated_node_joins(cluster: &Cluster) -> bool {
     let old = levels(cluster)[0];
     raise(cluster, &[]).await.unwrap();
-    kill_and_wait_until_fenced(cluster, 3).await;
+    kill_and_wait_until_fenced(cluster, NodeId(3)).await;
     let members = cluster.images()[0].members.clone();
-    cluster.take_disk(3);
-    cluster.limit_feature_level(3, old);
+    cluster.take_disk(NodeId(3));
+    cluster.limit_feature_level(NodeId(3), old);
     let error = cluster.start_all().await.unwrap_err();
     assert!(error.contains("use the newer millrace"), "{error}");
     cluster.images()[0].members == members
@@ -258,8 +276,8 @@ fn empty_node_joins_only_with_the_new_release() {
     for old in OLD_LEVELS {
         with_cluster_at(old, 1, &NODES, async |cluster| {
             assert!(outdated_node_joins(cluster).await);
-            restart(cluster, 3, NEW).await;
-            assert_eq!(disk_level(cluster, 3), NEW);
+            restart(cluster, NodeId(3), NEW).await;
+            assert_eq!(disk_level(cluster, NodeId(3)), NEW);
         });
     }
 }

@@ -8,12 +8,13 @@ use super::rules::scenario::{
 };
 use millrace_base::injected_bug::InjectedBug;
 use millrace_rt::sim::{CrashPolicy, Unsynced};
+use millrace_types::node_id::NodeId;
 use millrace_wire::produce::ProduceRequest;
 
 /// Enough for new blocks with a journal of the regular size.
 const LARGE_VALUE_BYTES: usize = 530_000;
 
-async fn produce_large(node: i32, tag: Tag, acks: i16) {
+async fn produce_large(node: NodeId, tag: Tag, acks: i16) {
     let request = ProduceRequest {
         acks,
         ..produce_request(0, batch_of(tag, LARGE_VALUE_BYTES))

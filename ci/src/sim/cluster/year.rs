@@ -13,6 +13,7 @@ use millrace_rt as rt;
 use millrace_rt::sim::{CrashPolicy, Sim, SimConfig};
 use millrace_storage::checkpoint::Checkpoint;
 use millrace_types::TopicId;
+use millrace_types::node_id::NodeId;
 use std::path::Path;
 use std::time::Duration;
 
@@ -42,7 +43,7 @@ const CAPACITIES: &[(Capacity, usize)] = &[
     (Capacity::LeaderEpochs, 16),
 ];
 const PARTITIONS: i32 = 4;
-const RESTARTING_NODE: i32 = 3;
+const RESTARTING_NODE: NodeId = NodeId(3);
 /// Of each: producers, groups and transactional IDs.
 const NEW_EACH_DAY: u32 = 10;
 
@@ -57,10 +58,10 @@ const LEVELS: [(&str, usize); 4] = [
 type Levels = [usize; LEVELS.len()];
 
 async fn propose(cluster: &Cluster, command: Command) -> Result<(), String> {
-    let metadata = cluster.broker(1).metadata;
-    let proposed = cluster
-        .sim
-        .spawn_on(machine(1), async move { metadata.propose(command).await });
+    let metadata = cluster.broker(NodeId(1)).metadata;
+    let proposed = cluster.sim.spawn_on(machine(NodeId(1)), async move {
+        metadata.propose(command).await
+    });
     let outcome = proposed.outcome().await.ok_or("node 1 has stopped")?;
     outcome.map(drop).map_err(|error| error.to_string())
 }

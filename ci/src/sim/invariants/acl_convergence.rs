@@ -2,12 +2,13 @@
 
 use super::{Check, Violation};
 use millrace_meta::access::Operation;
+use millrace_types::node_id::NodeId;
 
 const NAME: &str = "every node decides by the last rules";
 
 /// `found` is the node's authorization decision, or `None` if the node never responded.
 pub fn on_decision(
-    node: i32,
+    node: NodeId,
     user: &str,
     operation: Operation,
     topic: &str,

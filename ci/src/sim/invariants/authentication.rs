@@ -5,10 +5,11 @@
 
 use super::{Check, Violation};
 use crate::sim::security::{SecurityState, UserCredentials};
+use millrace_types::node_id::NodeId;
 
 const NAME: &str = "a login ends with its password";
 
-pub fn on_served(login: &UserCredentials, node: i32, states: &[SecurityState]) -> Check {
+pub fn on_served(login: &UserCredentials, node: NodeId, states: &[SecurityState]) -> Check {
     if states.iter().any(|state| state.admits(login)) {
         return Ok(());
     }
@@ -19,7 +20,7 @@ pub fn on_served(login: &UserCredentials, node: i32, states: &[SecurityState]) -
 
 pub fn on_login(
     login: &UserCredentials,
-    node: i32,
+    node: NodeId,
     is_let_in: bool,
     states: &[SecurityState],
 ) -> Check {
@@ -32,7 +33,7 @@ pub fn on_login(
 }
 
 /// The password was replaced some time ago.
-pub fn on_idle(login: &UserCredentials, node: i32, is_put_out: bool) -> Check {
+pub fn on_idle(login: &UserCredentials, node: NodeId, is_put_out: bool) -> Check {
     if is_put_out {
         return Ok(());
     }
@@ -41,7 +42,7 @@ pub fn on_idle(login: &UserCredentials, node: i32, is_put_out: bool) -> Check {
 }
 
 /// When things have calmed down.
-pub fn on_outdated(login: &UserCredentials, node: i32, is_let_in: bool) -> Check {
+pub fn on_outdated(login: &UserCredentials, node: NodeId, is_let_in: bool) -> Check {
     if !is_let_in {
         return Ok(());
     }

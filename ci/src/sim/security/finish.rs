@@ -9,6 +9,7 @@ use crate::sim::wire::{Conn, ConnectionLost};
 use millrace_meta::access::Operation;
 use millrace_records::BatchHeader;
 use millrace_rt as rt;
+use millrace_types::node_id::NodeId;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -114,7 +115,7 @@ impl SecurityContext {
     /// Reads all of a topic, and looks who wrote it.
     async fn check_written(&self, topic: &'static str) -> Check {
         let mut next = 0;
-        let mut conn: Option<(i32, Conn)> = None;
+        let mut conn: Option<(NodeId, Conn)> = None;
         while self.violation().is_none() {
             let Some(leader) = self.node_states.leader(topic) else {
                 self.pause(50_000).await;

@@ -20,6 +20,7 @@ use millrace_net::{ListenerConfig, Listeners, NetConfig, Socket};
 use millrace_rt::sim::Sim;
 use millrace_rt::{self as rt, Listener};
 use millrace_security::mechanism::Mechanism;
+use millrace_types::node_id::NodeId;
 use node_states::NodeStates;
 use salted_passwords::SaltedPasswords;
 use std::cell::{Cell, RefCell};
@@ -43,7 +44,7 @@ const MOVE_AFTER_REQUESTS: u32 = 8;
 pub struct SecurityContext {
     sim: Sim,
     /// Where a port of a node is.
-    address: fn(i32, u16) -> SocketAddr,
+    address: fn(NodeId, u16) -> SocketAddr,
     /// How long a client waits for a response.
     request_timeout: Duration,
     node_states: NodeStates,
@@ -57,7 +58,7 @@ pub struct SecurityContext {
 impl SecurityContext {
     pub fn new(
         sim: &Sim,
-        address: fn(i32, u16) -> SocketAddr,
+        address: fn(NodeId, u16) -> SocketAddr,
         patience: Duration,
     ) -> Rc<SecurityContext> {
         Rc::new(SecurityContext {
@@ -87,14 +88,14 @@ impl SecurityContext {
     }
 
     /// The addresses of a node's listeners, by their names.
-    pub fn listeners(&self, node: i32) -> impl Iterator<Item = (String, (String, u16))> + '_ {
+    pub fn listeners(&self, node: NodeId) -> impl Iterator<Item = (String, (String, u16))> + '_ {
         [OPEN, GUARDED].into_iter().map(move |(name, port)| {
             let host = (self.address)(node, port).ip().to_string();
             (name.to_string(), (host, port))
         })
     }
 
-    pub fn net_config(&self, node: i32) -> NetConfig {
+    pub fn net_config(&self, node: NodeId) -> NetConfig {
         let listener = |(name, (advertised_host, advertised_port))| ListenerConfig {
             mechanisms: if name == GUARDED.0 {
                 vec![Mechanism::Scram(HASH)]
@@ -117,7 +118,7 @@ impl SecurityContext {
     ///
     /// # Errors
     /// Those of the simulated network.
-    pub fn bind(&self, node: i32, shards: usize) -> io::Result<Vec<Listeners>> {
+    pub fn bind(&self, node: NodeId, shards: usize) -> io::Result<Vec<Listeners>> {
         let bind = |(_, port)| Listener::bind((self.address)(node, port));
         let bound = [bind(OPEN)?, bind(GUARDED)?];
         let of_shard = |_| {
@@ -134,12 +135,12 @@ impl SecurityContext {
     }
 
     /// Called before a node serves clients. `shards` are its brokers.
-    pub fn on_node_start(&self, node: i32, shards: &[millrace_engine::api::Broker]) {
+    pub fn on_node_start(&self, node: NodeId, shards: &[millrace_engine::api::Broker]) {
         self.node_states.on_node_start(node, shards.to_vec());
     }
 
     /// Called before a node is killed.
-    pub fn on_node_stop(&self, node: i32) {
+    pub fn on_node_stop(&self, node: NodeId) {
         self.node_states.on_node_stop(node);
     }
 

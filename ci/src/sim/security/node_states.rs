@@ -6,6 +6,7 @@ use super::{HASH, UserCredentials};
 use millrace_engine::api::Broker;
 use millrace_meta::access::users::Users;
 use millrace_meta::access::{Acl, Acls, Operation, Pattern, Resource};
+use millrace_types::node_id::NodeId;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -76,26 +77,26 @@ struct Node {
 /// A node's metadata version just before a request was sent.
 #[derive(Clone, Copy, Debug)]
 pub struct RequestStart {
-    node: i32,
+    node: NodeId,
     /// The last change that all shards of the node had applied.
     version: u64,
 }
 
 #[derive(Default)]
 pub struct NodeStates {
-    nodes: RefCell<BTreeMap<i32, Node>>,
+    nodes: RefCell<BTreeMap<NodeId, Node>>,
     /// By the last change in them.
     states: RefCell<BTreeMap<u64, SecurityState>>,
 }
 
 impl NodeStates {
-    pub fn on_node_start(&self, node: i32, shards: Vec<Broker>) {
+    pub fn on_node_start(&self, node: NodeId, shards: Vec<Broker>) {
         let mut nodes = self.nodes.borrow_mut();
         let newest = nodes.get(&node).map_or(0, |before| before.newest);
         nodes.insert(node, Node { shards, newest });
     }
 
-    pub fn on_node_stop(&self, node: i32) {
+    pub fn on_node_stop(&self, node: NodeId) {
         self.sample();
         let gone = self.nodes.borrow_mut().get_mut(&node).map(|node| {
             // Dropped when nothing is borrowed any more.
@@ -122,23 +123,22 @@ impl NodeStates {
     }
 
     /// The nodes that run.
-    pub fn nodes(&self) -> Vec<i32> {
+    pub fn nodes(&self) -> Vec<NodeId> {
         let nodes = self.nodes.borrow();
         let running = nodes.iter().filter(|(_, node)| !node.shards.is_empty());
         running.map(|(node, _)| *node).collect()
     }
 
     /// The leader of a topic's one partition, as the node with the newest metadata knows it.
-    pub fn leader(&self, topic: &str) -> Option<i32> {
+    pub fn leader(&self, topic: &str) -> Option<NodeId> {
         let nodes = self.nodes.borrow();
         let first = nodes.values().filter_map(|node| node.shards.first());
         let newest = first.map(Broker::image).max_by_key(|image| image.version)?;
-        let leader = newest.topic(topic)?.partitions.first()?.leader;
-        (leader >= 0).then_some(leader)
+        newest.topic(topic)?.partitions.first()?.leader_node()
     }
 
     /// Now, for a request to this node.
-    pub fn since(&self, node: i32) -> RequestStart {
+    pub fn since(&self, node: NodeId) -> RequestStart {
         self.sample();
         let nodes = self.nodes.borrow();
         let shards = nodes.get(&node).map(|node| node.shards.iter());

@@ -12,6 +12,7 @@ use millrace_meta::access::Operation;
 use millrace_records::BatchHeader;
 use millrace_rt as rt;
 use millrace_security::scram::ClientExchange;
+use millrace_types::node_id::NodeId;
 use millrace_wire::batch::BatchBuilder;
 use millrace_wire::compress::Compression;
 use millrace_wire::fetch::{FetchPartition, FetchRequest, FetchResponse, FetchTopic};
@@ -61,7 +62,7 @@ impl UserConnection {
 pub(super) struct UserClient {
     security: Rc<SecurityContext>,
     login: UserCredentials,
-    connections: BTreeMap<i32, UserConnection>,
+    connections: BTreeMap<NodeId, UserConnection>,
 }
 
 impl SecurityContext {
@@ -127,7 +128,7 @@ impl UserClient {
     ///
     /// # Errors
     /// The connection is lost, or the login refused.
-    pub(super) async fn connect(&mut self, node: i32) -> Result<(), ConnectionLost> {
+    pub(super) async fn connect(&mut self, node: NodeId) -> Result<(), ConnectionLost> {
         if self.connections.contains_key(&node) {
             return Ok(());
         }
@@ -162,7 +163,7 @@ impl UserClient {
     }
 
     /// Whether a node closes the idle connection in time.
-    pub(super) async fn is_disconnected(&mut self, node: i32, in_time: Duration) -> bool {
+    pub(super) async fn is_disconnected(&mut self, node: NodeId, in_time: Duration) -> bool {
         match self.connections.get_mut(&node) {
             Some(visit) => rt::timeout(in_time, visit.conn.closed()).await.is_some(),
             None => true,
@@ -172,7 +173,7 @@ impl UserClient {
     /// Returns the response, and the states that the node may have used to authorize the request.
     async fn call<R: Request>(
         &mut self,
-        node: i32,
+        node: NodeId,
         request: &R,
         version: i16,
     ) -> Result<(R::Response, Vec<SecurityState>), ConnectionLost> {
@@ -206,7 +207,7 @@ impl UserClient {
     }
 
     /// Sends the next fetch of the session with a node.
-    async fn fetch_in_session(&mut self, node: i32) -> Result<(), ConnectionLost> {
+    async fn fetch_in_session(&mut self, node: NodeId) -> Result<(), ConnectionLost> {
         self.connect(node).await?;
         let wait_ms = [0, 20, 400][self.security.below(3) as usize];
         let visit = self.connections.get_mut(&node).ok_or(ConnectionLost)?;
@@ -246,7 +247,7 @@ impl UserClient {
     }
 
     /// Lists all topics.
-    async fn list(&mut self, node: i32) -> Result<(), ConnectionLost> {
+    async fn list(&mut self, node: NodeId) -> Result<(), ConnectionLost> {
         let request = MetadataRequest {
             topics: None,
             ..Default::default()
@@ -259,7 +260,7 @@ impl UserClient {
         Ok(())
     }
 
-    async fn look_up(&mut self, node: i32, topic: &'static str) -> Result<(), ConnectionLost> {
+    async fn look_up(&mut self, node: NodeId, topic: &'static str) -> Result<(), ConnectionLost> {
         let request = ListOffsetsRequest {
             replica_id: -1,
             topics: vec![ListOffsetsTopic {
@@ -281,7 +282,7 @@ impl UserClient {
     /// Whether a node shows a topic.
     pub(super) async fn describes(
         &mut self,
-        node: i32,
+        node: NodeId,
         topic: &'static str,
     ) -> Result<bool, ConnectionLost> {
         let request = MetadataRequest {
@@ -301,7 +302,7 @@ impl UserClient {
     /// Whether a node has the user read a topic, if only it had it.
     pub(super) async fn reads(
         &mut self,
-        node: i32,
+        node: NodeId,
         topic: &'static str,
     ) -> Result<bool, ConnectionLost> {
         let mut request = fetch([(topic, 0)].into_iter(), 0);
@@ -314,7 +315,7 @@ impl UserClient {
     /// Writes a batch. Whether the node has the user write, if only it leads the topic.
     pub(super) async fn writes(
         &mut self,
-        node: i32,
+        node: NodeId,
         topic: &'static str,
     ) -> Result<bool, ConnectionLost> {
         self.connect(node).await?;

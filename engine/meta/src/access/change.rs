@@ -6,6 +6,7 @@ use super::{Acl, Operation, Pattern, Resource};
 use crate::apply_error::ApplyError;
 use crate::command::Outcome;
 use crate::{FeatureLevel, Image, machine};
+use millrace_types::node_id::NodeId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -25,7 +26,10 @@ pub enum AccessChange {
         keeps: Vec<String>,
     },
     /// Marks the users that a node's variables list, and deletes those of [`unlisted`].
-    ListUsers { node: i32, names: BTreeSet<String> },
+    ListUsers {
+        node: NodeId,
+        names: BTreeSet<String>,
+    },
     /// Records whether every member has an inter-node certificate.
     SetPeersCertified(bool),
     /// Sets [`Image::had_other_principals`].
@@ -57,8 +61,8 @@ pub fn full_access(principal: &str) -> [Acl; 4] {
 }
 
 /// The users that `node`, or a node that has left, listed before, and that are not among `names`.
-pub fn unlisted(image: &Image, node: i32, names: &BTreeSet<String>) -> Vec<String> {
-    let is_own = |lister: i32| lister == node || image.broker(lister).is_none();
+pub fn unlisted(image: &Image, node: NodeId, names: &BTreeSet<String>) -> Vec<String> {
+    let is_own = |lister: NodeId| lister == node || image.broker(lister).is_none();
     let users = image.users.iter();
     users
         .filter(|(name, user)| user.listed_by.is_some_and(is_own) && !names.contains(*name))
@@ -118,12 +122,13 @@ mod tests {
     use crate::{Command, snapshot};
 
     fn image(level: FeatureLevel) -> Image {
-        let mut image = Image::new("bWlsbHJhY2UtY2ktaWQtMA".into(), 1, Arc::default()).unwrap();
+        let mut image =
+            Image::new("bWlsbHJhY2UtY2ktaWQtMA".into(), NodeId(1), Arc::default()).unwrap();
         image.feature_level = level;
         image.resolve_topic_configs().unwrap();
         for id in [1, 2] {
             let register = Command::RegisterNode {
-                id,
+                id: NodeId(id),
                 host: "host".into(),
                 port: 9092,
                 rack: None,
@@ -197,12 +202,13 @@ mod tests {
         let mut list = |node, names: &[&str]| {
             let names = names.iter().map(ToString::to_string).collect();
             apply(&mut image, &AccessChange::ListUsers { node, names }).unwrap();
-            let decoded = snapshot::decode(&snapshot::encode(&image), 1, Arc::default()).unwrap();
+            let decoded =
+                snapshot::decode(&snapshot::encode(&image), NodeId(1), Arc::default()).unwrap();
             assert_eq!(decoded, image);
             Vec::from_iter(image.users.keys().cloned())
         };
-        assert_eq!(list(1, &["ann", "bob"]), ["ann", "bob", "manual"]);
-        assert_eq!(list(2, &[]), ["ann", "bob", "manual"]);
-        assert_eq!(list(1, &["ann"]), ["ann", "manual"]);
+        assert_eq!(list(NodeId(1), &["ann", "bob"]), ["ann", "bob", "manual"]);
+        assert_eq!(list(NodeId(2), &[]), ["ann", "bob", "manual"]);
+        assert_eq!(list(NodeId(1), &["ann"]), ["ann", "manual"]);
     }
 }

@@ -69,6 +69,7 @@ pub(crate) fn check(name: &str, keys: &Keys) -> Result<(), ApplyError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use millrace_types::node_id::NodeId;
 
     fn keys(hashes: &[ScramHash]) -> Keys {
         let one = || ScramKeys {
@@ -113,7 +114,7 @@ mod tests {
         let user = User {
             keys: keys(&[ScramHash::Sha256]),
             superuser: true,
-            listed_by: Some(1),
+            listed_by: Some(NodeId(1)),
         };
         let text = serde_json::to_string(&user).unwrap();
         assert_eq!(serde_json::from_str::<User>(&text).unwrap(), user);

@@ -6,12 +6,13 @@
 use super::{Planner, REQUESTS_MAX, partitions_of, replaced, without};
 use crate::image::PartitionMeta;
 use crate::replica_history::only_returns_replicas;
+use millrace_types::node_id::NodeId;
 use millrace_types::{PartitionId, TopicId};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The partitions that may be reassigned, by the nodes of their replicas.
-type Holdings<'a> = BTreeMap<i32, Vec<(PartitionId, &'a PartitionMeta)>>;
+type Holdings<'a> = BTreeMap<NodeId, Vec<(PartitionId, &'a PartitionMeta)>>;
 
 impl<'a> Planner<'a> {
     pub(super) fn is_movable(&self, id: PartitionId, partition: &PartitionMeta) -> bool {
@@ -28,7 +29,7 @@ impl<'a> Planner<'a> {
     pub(super) fn rebalance(&mut self) -> bool {
         let (image, operations) = (self.image, &self.image.operations);
         // The result would be uneven again once the node is back, or once its replicas have found their new nodes.
-        let is_in_transition = |(id, node): (&i32, &super::Node)| {
+        let is_in_transition = |(id, node): (&NodeId, &super::Node)| {
             if operations.is_departing(*id) {
                 node.replicas > 0
             } else {
@@ -45,7 +46,7 @@ impl<'a> Planner<'a> {
         }
         let is_reassigning = self
             .all_partitions()
-            .any(|(_, p)| p.reassignment.is_some() && p.leader >= 0);
+            .any(|(_, p)| p.reassignment.is_some() && p.leader != NodeId::NONE);
         if is_reassigning || !self.requests.is_empty() {
             return false;
         }
@@ -88,7 +89,7 @@ impl<'a> Planner<'a> {
             if !self.racks.is_violated(replicas) || !self.is_movable(id, partition) {
                 continue;
             }
-            let rank = |node: &&i32| {
+            let rank = |node: &&NodeId| {
                 (
                     self.racks.sharing(**node, replicas),
                     self.nodes[*node].replicas,
@@ -135,7 +136,7 @@ impl<'a> Planner<'a> {
     /// Equal totals may hide topics that are each on a few nodes.
     fn even_out_topics(&mut self) {
         for (id, partition) in self.all_partitions() {
-            let held = |node: i32| self.nodes[&node].replicas_of(id.topic);
+            let held = |node: NodeId| self.nodes[&node].replicas_of(id.topic);
             let moves = partition
                 .replicas
                 .iter()
@@ -156,7 +157,13 @@ impl<'a> Planner<'a> {
         }
     }
 
-    fn may_move(&self, id: PartitionId, partition: &PartitionMeta, from: i32, to: i32) -> bool {
+    fn may_move(
+        &self,
+        id: PartitionId,
+        partition: &PartitionMeta,
+        from: NodeId,
+        to: NodeId,
+    ) -> bool {
         let replicas = &partition.replicas;
         let shared = self.racks.sharing(to, replicas) - self.racks.sharing(to, &[from]);
         !replicas.contains(&to)
@@ -167,9 +174,9 @@ impl<'a> Planner<'a> {
     }
 
     /// The source and the destination of the next replica.
-    fn next_pair(&self, exhausted: &BTreeSet<(i32, i32)>) -> Option<(i32, i32)> {
+    fn next_pair(&self, exhausted: &BTreeSet<(NodeId, NodeId)>) -> Option<(NodeId, NodeId)> {
         let usable = self.nodes.iter().filter(|(_, node)| node.can_receive);
-        let mut by_load: Vec<(usize, i32)> =
+        let mut by_load: Vec<(usize, NodeId)> =
             usable.map(|(id, node)| (node.replicas, *id)).collect();
         by_load.sort_unstable();
         let total: usize = by_load.iter().map(|(load, _)| load).sum();
@@ -199,8 +206,8 @@ impl<'a> Planner<'a> {
     fn best_replica(
         &self,
         held: &[(PartitionId, &'a PartitionMeta)],
-        from: i32,
-        to: i32,
+        from: NodeId,
+        to: NodeId,
     ) -> Option<(PartitionId, &'a PartitionMeta)> {
         let (source, destination) = (&self.nodes[&from], &self.nodes[&to]);
         let is_possible = |(id, partition): &&(PartitionId, &PartitionMeta)| {
@@ -221,7 +228,7 @@ impl<'a> Planner<'a> {
 
     /// Whether moving a leadership evens out its topic, or else the totals at no cost to the topic. The totals alone would let the idle
     /// partitions of internal topics stand in for busy ones.
-    fn evens_out_leaders(&self, topic: TopicId, from: i32, to: i32) -> bool {
+    fn evens_out_leaders(&self, topic: TopicId, from: NodeId, to: NodeId) -> bool {
         let (from, to) = (&self.nodes[&from], &self.nodes[&to]);
         (to.leaders_of(topic) + 1, to.leaders + 1) < (from.leaders_of(topic), from.leaders)
     }

@@ -4,11 +4,12 @@ use super::{Obstacle, Planner, partitions_of, replaced, without};
 use crate::image::PartitionMeta;
 use crate::internal_topics::InternalTopic;
 use millrace_types::PartitionId;
+use millrace_types::node_id::NodeId;
 use std::collections::BTreeSet;
 
 impl Planner<'_> {
     /// Whether other nodes take over the replicas of a node that has stayed offline. Those of an entire rack would overfill the others.
-    fn is_rebuilt(&self, node: i32) -> bool {
+    fn is_rebuilt(&self, node: NodeId) -> bool {
         let operations = &self.image.operations;
         operations.balancer.is_automatic
             && operations.is_lost(node)
@@ -16,7 +17,7 @@ impl Planner<'_> {
             && !self.racks.is_offline(self.image, node)
     }
 
-    pub(super) fn must_evacuate(&self, node: i32) -> bool {
+    pub(super) fn must_evacuate(&self, node: NodeId) -> bool {
         self.image.operations.is_departing(node) || self.is_rebuilt(node)
     }
 
@@ -24,7 +25,7 @@ impl Planner<'_> {
         let image = self.image;
         let nodes = self.nodes.keys().copied();
         let leaving = nodes.filter(|n| self.must_evacuate(*n));
-        let leaving: BTreeSet<i32> = leaving.collect();
+        let leaving: BTreeSet<NodeId> = leaving.collect();
         if leaving.is_empty() {
             return;
         }
@@ -39,12 +40,12 @@ impl Planner<'_> {
         }
     }
 
-    fn evacuate_replica(&mut self, id: PartitionId, partition: &PartitionMeta, node: i32) {
+    fn evacuate_replica(&mut self, id: PartitionId, partition: &PartitionMeta, node: NodeId) {
         let operations = &self.image.operations;
         let departure = operations.departures.get(&node);
         let target = self.target(id, partition);
         let kept = without(&target, node);
-        let is_free = |other: &i32| {
+        let is_free = |other: &NodeId| {
             self.nodes.contains_key(other)
                 && !kept.contains(other)
                 && !operations.is_departing(*other)
@@ -56,7 +57,7 @@ impl Planner<'_> {
         if let Some(destination) = destination {
             if self.has_slot(destination) {
                 let to = replaced(&target, node, destination);
-                let staying: Vec<i32> = to
+                let staying: Vec<NodeId> = to
                     .iter()
                     .copied()
                     .filter(|n| !operations.is_departing(*n))
@@ -125,7 +126,7 @@ impl Planner<'_> {
                     continue;
                 };
                 let kept = without(&partition.replicas, *node);
-                let is_suitable = |to: &i32| {
+                let is_suitable = |to: &NodeId| {
                     // The destination must not be the next to fill up.
                     self.room(*to, *id) >= Some(2 * bytes)
                         && self.can_take(*to, *id)

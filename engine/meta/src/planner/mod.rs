@@ -14,6 +14,7 @@ mod replication_factor;
 use super::image::{Image, PartitionMeta, Topic};
 use super::reassignment::ReassignmentRequest;
 pub use capacity::{DiskSpace, DiskUsage};
+use millrace_types::node_id::NodeId;
 use millrace_types::{PartitionId, TopicId};
 pub use new_partitions::{Loads, assign};
 use racks::Racks;
@@ -29,19 +30,19 @@ const REQUESTS_MAX: usize = 5_000;
 /// What the planner knows besides the metadata.
 #[derive(Debug, Clone, Default)]
 pub struct PlanInputs {
-    pub disks: BTreeMap<i32, DiskUsage>,
+    pub disks: BTreeMap<NodeId, DiskUsage>,
     /// Unfenced nodes that are unfit or did not report their disks. They receive no replicas.
-    pub unresponsive: BTreeSet<i32>,
+    pub unresponsive: BTreeSet<NodeId>,
     /// Nodes that reject writes because a disk is full.
-    pub full: BTreeSet<i32>,
+    pub full: BTreeSet<NodeId>,
     /// Those of `full` that may be relieved now.
-    pub relieves: BTreeSet<i32>,
+    pub relieves: BTreeSet<NodeId>,
     /// Nodes that have been full or unresponsive for so long that the replicas which they are receiving go elsewhere.
-    pub stalled: BTreeSet<i32>,
+    pub stalled: BTreeSet<NodeId>,
     /// The replicas, by node and partition, that have reported a stall during the current operation.
-    pub failed: BTreeSet<(i32, PartitionId)>,
+    pub failed: BTreeSet<(NodeId, PartitionId)>,
     /// The targets of the reassignments in progress that this controller has planned.
-    pub planned: BTreeMap<PartitionId, Vec<i32>>,
+    pub planned: BTreeMap<PartitionId, Vec<NodeId>>,
 }
 
 /// Why a replica cannot leave its node.
@@ -57,7 +58,7 @@ pub enum Obstacle {
 pub struct Plan {
     pub requests: Vec<ReassignmentRequest>,
     /// Replicas, by partition and node, that have to leave and cannot.
-    pub obstacles: Vec<(PartitionId, i32, Obstacle)>,
+    pub obstacles: Vec<(PartitionId, NodeId, Obstacle)>,
     /// The rebalance that is due has nothing left to do.
     pub is_balanced: bool,
     /// A request puts two replicas into one rack, which a rebalance has to repair once the other racks can take replicas.
@@ -67,7 +68,7 @@ pub struct Plan {
 /// Whether [`plan`] may have anything to do. From three nodes on, takes time in proportion to the number of nodes.
 pub fn has_cause(image: &Image, inputs: &PlanInputs) -> bool {
     let operations = &image.operations;
-    let must_evacuate = |node: i32| {
+    let must_evacuate = |node: NodeId| {
         let is_rebuilt = operations.balancer.is_automatic && operations.is_lost(node);
         (operations.is_departing(node) || is_rebuilt) && image.summary().load(node).replicas > 0
     };
@@ -96,9 +97,9 @@ pub fn plan(image: &Image, inputs: &PlanInputs) -> Plan {
 }
 
 /// The nodes that have less than their share of the replicas, and no room for any replica of a fuller node.
-pub fn nodes_without_room(image: &Image, inputs: &PlanInputs) -> Vec<i32> {
-    let load = |node: i32| image.summary().load(node).replicas;
-    let lacks_room = |(node, disk): &(&i32, &DiskUsage)| {
+pub fn nodes_without_room(image: &Image, inputs: &PlanInputs) -> Vec<NodeId> {
+    let load = |node: NodeId| image.summary().load(node).replicas;
+    let lacks_room = |(node, disk): &(&NodeId, &DiskUsage)| {
         let fuller = inputs
             .disks
             .iter()
@@ -160,7 +161,7 @@ struct Planner<'a> {
     image: &'a Image,
     inputs: &'a PlanInputs,
     racks: Racks,
-    nodes: BTreeMap<i32, Node>,
+    nodes: BTreeMap<NodeId, Node>,
     /// Partitions without an entry are small.
     sizes: BTreeMap<PartitionId, u64>,
     requests: BTreeMap<PartitionId, ReassignmentRequest>,
@@ -169,7 +170,7 @@ struct Planner<'a> {
 
 impl<'a> Planner<'a> {
     fn new(image: &'a Image, inputs: &'a PlanInputs) -> Planner<'a> {
-        let node = |id: i32| Node {
+        let node = |id: NodeId| Node {
             can_receive: image.is_alive(id)
                 && !image.operations.is_departing(id)
                 && !inputs.full.contains(&id)
@@ -195,7 +196,7 @@ impl<'a> Planner<'a> {
             let Some(reassignment) = &partition.reassignment else {
                 continue;
             };
-            let is_copying = |node: &i32| !partition.isr.contains(node);
+            let is_copying = |node: &NodeId| !partition.isr.contains(node);
             for node in reassignment.adding().filter(is_copying) {
                 planner.reserve(id, partition, node);
             }
@@ -206,7 +207,7 @@ impl<'a> Planner<'a> {
         planner
     }
 
-    fn node_mut(&mut self, node: i32) -> &mut Node {
+    fn node_mut(&mut self, node: NodeId) -> &mut Node {
         self.nodes.entry(node).or_default()
     }
 
@@ -214,7 +215,7 @@ impl<'a> Planner<'a> {
         self.sizes.get(&id).copied().unwrap_or(0)
     }
 
-    fn count(&mut self, id: PartitionId, replicas: &[i32], step: isize) {
+    fn count(&mut self, id: PartitionId, replicas: &[NodeId], step: isize) {
         for (position, node) in replicas.iter().enumerate() {
             let node = self.node_mut(*node);
             node.replicas = node.replicas.wrapping_add_signed(step);
@@ -228,7 +229,7 @@ impl<'a> Planner<'a> {
         }
     }
 
-    fn reserve(&mut self, id: PartitionId, partition: &PartitionMeta, node: i32) {
+    fn reserve(&mut self, id: PartitionId, partition: &PartitionMeta, node: NodeId) {
         let size = self.size(id);
         let disk = self
             .inputs
@@ -237,22 +238,22 @@ impl<'a> Planner<'a> {
             .map_or(0, |usage| usage.disk_of(id));
         let node = self.node_mut(node);
         // A partition without a leader is not replicated, and must not hold up the others.
-        node.incoming += usize::from(partition.leader >= 0);
+        node.incoming += usize::from(partition.leader != NodeId::NONE);
         *node.reserved.entry(disk).or_default() += size;
     }
 
     /// The replicas of a partition after the requests planned so far.
-    fn target(&self, id: PartitionId, partition: &PartitionMeta) -> Vec<i32> {
+    fn target(&self, id: PartitionId, partition: &PartitionMeta) -> Vec<NodeId> {
         let planned = self.requests.get(&id).and_then(|r| r.replicas.clone());
         planned.unwrap_or_else(|| partition.target().to_vec())
     }
 
-    fn has_slot(&self, node: i32) -> bool {
+    fn has_slot(&self, node: NodeId) -> bool {
         self.nodes[&node].incoming < INCOMING_MAX && self.requests.len() < REQUESTS_MAX
     }
 
     /// The bytes that the disk of a new replica can receive after all planned reassignments; `None` if that disk has failed.
-    fn room(&self, node: i32, id: PartitionId) -> Option<u64> {
+    fn room(&self, node: NodeId, id: PartitionId) -> Option<u64> {
         let Some(usage) = self.inputs.disks.get(&node) else {
             return Some(u64::MAX);
         };
@@ -264,14 +265,14 @@ impl<'a> Planner<'a> {
         )
     }
 
-    fn has_room(&self, node: i32, id: PartitionId) -> bool {
+    fn has_room(&self, node: NodeId, id: PartitionId) -> bool {
         self.nodes.get(&node).is_some_and(|node| node.can_receive)
             && self.room(node, id) >= Some(self.size(id))
     }
 
     /// Whether a node accepts every batch that the partition accepts now.
-    fn takes_batches(&self, node: i32, id: PartitionId) -> bool {
-        let limit_of = |node: &i32| self.inputs.disks.get(node)?.batch_bytes_max;
+    fn takes_batches(&self, node: NodeId, id: PartitionId) -> bool {
+        let limit_of = |node: &NodeId| self.inputs.disks.get(node)?.batch_bytes_max;
         let (Some(limit), Some(topic)) = (limit_of(&node), self.image.topic_by_id(id.topic)) else {
             return true;
         };
@@ -283,7 +284,7 @@ impl<'a> Planner<'a> {
             || others.min().is_none_or(|lowest| lowest <= limit)
     }
 
-    fn can_take(&self, node: i32, id: PartitionId) -> bool {
+    fn can_take(&self, node: NodeId, id: PartitionId) -> bool {
         self.has_room(node, id)
             && self.takes_batches(node, id)
             && !self.inputs.failed.contains(&(node, id))
@@ -291,11 +292,16 @@ impl<'a> Planner<'a> {
 
     /// The best node for one more replica of a partition that keeps the replicas `kept`, whether or not it has a free slot. A node with
     /// a lower batch limit is the last resort within its rack: the partition may have no batch above that limit.
-    fn destination(&self, id: PartitionId, kept: &[i32], replaced: Option<i32>) -> Option<i32> {
-        let is_candidate = |(node, _): &(&i32, &Node)| {
+    fn destination(
+        &self,
+        id: PartitionId,
+        kept: &[NodeId],
+        replaced: Option<NodeId>,
+    ) -> Option<NodeId> {
+        let is_candidate = |(node, _): &(&NodeId, &Node)| {
             !kept.contains(node) && Some(**node) != replaced && self.has_room(**node, id)
         };
-        let rank = |(node, state): &(&i32, &Node)| {
+        let rank = |(node, state): &(&NodeId, &Node)| {
             let shared = self.racks.sharing(**node, kept);
             (
                 shared,
@@ -308,7 +314,7 @@ impl<'a> Planner<'a> {
         best.map(|(node, _)| *node)
     }
 
-    fn request(&mut self, id: PartitionId, partition: &PartitionMeta, to: Vec<i32>) {
+    fn request(&mut self, id: PartitionId, partition: &PartitionMeta, to: Vec<NodeId>) {
         let before = self.target(id, partition);
         self.count(id, &before, -1);
         self.count(id, &to, 1);
@@ -325,12 +331,12 @@ impl<'a> Planner<'a> {
     }
 }
 
-fn without(replicas: &[i32], node: i32) -> Vec<i32> {
+fn without(replicas: &[NodeId], node: NodeId) -> Vec<NodeId> {
     replicas.iter().copied().filter(|n| *n != node).collect()
 }
 
 /// The new node takes the position of the old one, and with it a preferred leadership.
-fn replaced(replicas: &[i32], old: i32, new: i32) -> Vec<i32> {
-    let replace = |node: &i32| if *node == old { new } else { *node };
+fn replaced(replicas: &[NodeId], old: NodeId, new: NodeId) -> Vec<NodeId> {
+    let replace = |node: &NodeId| if *node == old { new } else { *node };
     replicas.iter().map(replace).collect()
 }

@@ -7,10 +7,11 @@ use crate::feature_level::FeatureLevel;
 use crate::image::{Image, PartitionMeta};
 use crate::limits;
 use crate::summary::NodeLoad;
+use millrace_types::node_id::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Replicas by node ID.
-pub type Loads = BTreeMap<i32, NodeLoad>;
+pub type Loads = BTreeMap<NodeId, NodeLoad>;
 
 /// The outcome of [`assign`].
 #[derive(Debug, Default)]
@@ -30,7 +31,7 @@ enum Health {
 }
 
 struct Candidate {
-    node: i32,
+    node: NodeId,
     health: Health,
     total: NodeLoad,
     of_topic: NodeLoad,
@@ -41,7 +42,7 @@ struct Candidate {
 pub fn assign(
     image: &Image,
     pending: &Loads,
-    impaired: &BTreeSet<i32>,
+    impaired: &BTreeSet<NodeId>,
     command: &mut Command,
 ) -> Assigned {
     let (existing, total, factor, assignment): (&[PartitionMeta], _, _, _) = match command {
@@ -96,14 +97,14 @@ fn add(load: &mut NodeLoad, position: usize) {
 fn candidates(
     image: &Image,
     pending: &Loads,
-    impaired: &BTreeSet<i32>,
+    impaired: &BTreeSet<NodeId>,
     existing: &[PartitionMeta],
 ) -> Vec<Candidate> {
     let mut of_topic = Loads::new();
     for (position, node) in existing.iter().flat_map(|p| p.target().iter().enumerate()) {
         add(of_topic.entry(*node).or_default(), position);
     }
-    let candidate = |node: i32| {
+    let candidate = |node: NodeId| {
         let applied = image.summary().load(node);
         let pending = pending.get(&node).copied().unwrap_or_default();
         Candidate {
@@ -128,7 +129,7 @@ fn candidates(
 }
 
 /// The choice of leaders comes first, and can leave a node with two replicas of the topic more than another.
-fn even_out_followers(candidates: &mut [Candidate], racks: &Racks, replicas: &mut [i32]) {
+fn even_out_followers(candidates: &mut [Candidate], racks: &Racks, replicas: &mut [NodeId]) {
     for position in 1..replicas.len() {
         let from = candidates
             .iter()
@@ -152,7 +153,7 @@ fn even_out_followers(candidates: &mut [Candidate], racks: &Racks, replicas: &mu
     }
 }
 
-fn choose(candidates: &mut [Candidate], racks: &Racks, factor: usize) -> Vec<i32> {
+fn choose(candidates: &mut [Candidate], racks: &Racks, factor: usize) -> Vec<NodeId> {
     let count = candidates.len();
     let as_leader = |at: &usize| {
         let Candidate {

@@ -2,11 +2,12 @@
 
 use crate::image::Image;
 use millrace_types::PartitionId;
+use millrace_types::node_id::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) struct Racks {
     /// A number for the rack of each node that has one.
-    by_node: BTreeMap<i32, usize>,
+    by_node: BTreeMap<NodeId, usize>,
     /// The number of racks with a node that is not departing.
     usable: usize,
     /// Whether every node that is not departing has a rack. Repairs wait for that, so that setting the racks node by node reassigns no
@@ -39,26 +40,26 @@ impl Racks {
         }
     }
 
-    fn is_same(&self, a: i32, b: i32) -> bool {
+    fn is_same(&self, a: NodeId, b: NodeId) -> bool {
         let rack = self.by_node.get(&a);
         rack.is_some() && rack == self.by_node.get(&b)
     }
 
     /// How many of `others`, not counting `node` itself, are in the rack of `node`.
-    pub fn sharing(&self, node: i32, others: &[i32]) -> usize {
-        let shares = |other: &&i32| **other != node && self.is_same(node, **other);
+    pub fn sharing(&self, node: NodeId, others: &[NodeId]) -> usize {
+        let shares = |other: &&NodeId| **other != node && self.is_same(node, **other);
         others.iter().filter(shares).count()
     }
 
     /// Whether the replicas could be in more racks than they are.
-    pub fn is_violated(&self, replicas: &[i32]) -> bool {
+    pub fn is_violated(&self, replicas: &[NodeId]) -> bool {
         let is_first = |at: &usize| self.sharing(replicas[*at], &replicas[..*at]) == 0;
         let used = (0..replicas.len()).filter(is_first).count();
         used < replicas.len().min(self.usable)
     }
 
     /// Whether the racks are complete, and every node in the rack of `node` is fenced.
-    pub fn is_offline(&self, image: &Image, node: i32) -> bool {
+    pub fn is_offline(&self, image: &Image, node: NodeId) -> bool {
         let mut rack = self.by_node.keys().filter(|n| self.is_same(node, **n));
         self.are_complete
             && self.by_node.contains_key(&node)

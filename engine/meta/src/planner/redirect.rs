@@ -3,6 +3,7 @@
 use super::{Planner, partitions_of, replaced, without};
 use crate::image::PartitionMeta;
 use millrace_types::PartitionId;
+use millrace_types::node_id::NodeId;
 use std::collections::BTreeSet;
 
 impl Planner<'_> {
@@ -12,7 +13,7 @@ impl Planner<'_> {
             .disks
             .iter()
             .flat_map(|(node, usage)| usage.stalls.iter().map(|(id, _)| (*node, *id)));
-        let reported: BTreeSet<(i32, PartitionId)> = reported.collect();
+        let reported: BTreeSet<(NodeId, PartitionId)> = reported.collect();
         for (id, partition) in image
             .summary()
             .unsettled_topics()
@@ -33,7 +34,7 @@ impl Planner<'_> {
 
     /// Whether the planner has chosen this destination, rather than an operator. The metadata does not say, so a new controller only
     /// takes over the reassignments that evacuate a node.
-    fn has_chosen(&self, id: PartitionId, partition: &PartitionMeta, destination: i32) -> bool {
+    fn has_chosen(&self, id: PartitionId, partition: &PartitionMeta, destination: NodeId) -> bool {
         let mut departures = self.image.operations.departures.values();
         let mut removed = partition
             .original()
@@ -49,7 +50,7 @@ impl Planner<'_> {
     }
 
     /// The new destination may be the node that the replica was to leave.
-    fn redirect(&mut self, id: PartitionId, partition: &PartitionMeta, stalled: i32) {
+    fn redirect(&mut self, id: PartitionId, partition: &PartitionMeta, stalled: NodeId) {
         let target = self.target(id, partition);
         let to = self.destination(id, &without(&target, stalled), Some(stalled));
         if let Some(to) = to.filter(|to| self.can_take(*to, id) && self.has_slot(*to)) {

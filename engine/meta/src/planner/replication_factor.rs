@@ -2,6 +2,7 @@
 
 use super::racks::Racks;
 use crate::image::{Image, Topic};
+use millrace_types::node_id::NodeId;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
@@ -10,10 +11,10 @@ pub fn with_replication_factor(
     image: &Image,
     topic: &Topic,
     factor: usize,
-) -> Option<Vec<Vec<i32>>> {
+) -> Option<Vec<Vec<NodeId>>> {
     let racks = Racks::of(image);
-    let is_usable = |node: &i32| image.is_alive(*node) && !image.operations.is_departing(*node);
-    let mut counts = BTreeMap::<i32, usize>::new();
+    let is_usable = |node: &NodeId| image.is_alive(*node) && !image.operations.is_departing(*node);
+    let mut counts = BTreeMap::<NodeId, usize>::new();
     for node in topic.partitions.iter().flat_map(|meta| meta.target()) {
         *counts.entry(*node).or_default() += 1;
     }
@@ -37,7 +38,7 @@ pub fn with_replication_factor(
         }
         while replicas.len() > factor {
             // An in-sync preferred leader stays.
-            let worth = |node: &i32| {
+            let worth = |node: &NodeId| {
                 (
                     meta.isr.contains(node),
                     is_usable(node),

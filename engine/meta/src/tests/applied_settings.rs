@@ -4,6 +4,7 @@ use super::{register, topic_id};
 use crate::config::{ConfigEntry, ConfigSource};
 use crate::machine::apply;
 use crate::{Command, ConfigEdit, Image, Overrides};
+use millrace_types::node_id::NodeId;
 use std::sync::Arc;
 
 const LOCK: &str = "share.record.lock.duration.ms";
@@ -13,7 +14,7 @@ fn image(nodes: i32, settings: &[(&str, &str)]) -> Image {
         .iter()
         .map(|(name, value)| (name.to_string(), value.to_string()))
         .collect();
-    let mut image = Image::new(topic_id(0).to_string(), 1, Arc::new(fixed)).unwrap();
+    let mut image = Image::new(topic_id(0).to_string(), NodeId(1), Arc::new(fixed)).unwrap();
     for id in 1..=nodes {
         apply(&mut image, &register(id)).unwrap();
     }

@@ -124,7 +124,7 @@ fn operator_who_changes_the_factor_has_chosen_it() {
         let partitions = vec![ReassignmentRequest {
             topic: topic_id(1),
             index: 0,
-            replicas: Some(replicas),
+            replicas: Some(nodes(&replicas)),
             version: None,
         }];
         apply(&mut image, &Command::Reassign { partitions }).unwrap();

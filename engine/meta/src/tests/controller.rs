@@ -4,7 +4,6 @@ use super::*;
 use crate::controller::{Controller, NodeStatus, SESSION_MS};
 use crate::machine::apply;
 use crate::{PartitionMeta, PeerInfo};
-use millrace_base::node_id::NodeId;
 use std::collections::HashSet;
 
 const NODES: [i32; 3] = [1, 2, 3];
@@ -47,7 +46,7 @@ fn register_node(id: i32, incarnation: u64) -> Command {
         core_ports: Vec::new(),
     };
     Command::RegisterNode {
-        id,
+        id: NodeId(id),
         host: format!("host{id}"),
         port: 9092,
         rack: None,
@@ -76,7 +75,7 @@ impl World {
             partitions: -1,
             replication_factor: -1,
             has_automatic_replicas: false,
-            assignment: vec![NODES.to_vec()],
+            assignment: vec![nodes(&NODES)],
             overrides: overrides.into(),
         });
         world
@@ -95,7 +94,7 @@ impl World {
     fn incarnation_of(&self, id: i32) -> u64 {
         let peer = self
             .image
-            .broker(id)
+            .broker(NodeId(id))
             .and_then(|broker| broker.peer.as_ref());
         peer.expect("all are registered").incarnation
     }
@@ -126,7 +125,7 @@ impl World {
                 self.alive.sort();
                 self.last_incarnation += 1;
                 self.commit(&register_node(id, self.last_incarnation));
-                self.commit(&Command::BumpLeaderEpochs { node: id });
+                self.commit(&Command::BumpLeaderEpochs { node: NodeId(id) });
                 self.controller
                     .on_heartbeat(NodeId(id), self.last_incarnation, self.now_ms);
             }
@@ -147,15 +146,18 @@ impl World {
     fn check(&self, before: &PartitionMeta) {
         let now = self.partition();
         assert!(
-            now.leader == -1 || before.isr.contains(&now.leader),
+            now.leader == NodeId::NONE || before.isr.contains(&now.leader),
             "{before:?} {now:?}"
         );
         assert!(now.isr.len() >= MIN_ISR, "{before:?} {now:?}");
         assert!(now.isr.iter().all(|node| before.isr.contains(node)));
         let has_changed = now.leader != before.leader;
         assert_eq!(now.leader_epoch > before.leader_epoch, has_changed);
-        if has_changed && now.leader >= 0 {
-            assert!(self.alive.contains(&now.leader), "a dead node was elected");
+        if has_changed && now.leader != NodeId::NONE {
+            assert!(
+                self.alive.contains(&now.leader.0),
+                "a dead node was elected"
+            );
         }
     }
 
@@ -199,10 +201,10 @@ fn no_order_of_failures_causes_an_unclean_election() {
 fn node_with_full_disk_leads_only_as_a_last_resort() {
     let mut world = World::new();
     world.step(Event::RunController);
-    assert_eq!(world.partition().leader, 1);
+    assert_eq!(world.partition().leader, NodeId(1));
     world.controller.set_disk_full(NodeId(1), true);
     world.step(Event::RunController);
-    assert_eq!(world.partition().leader, 2);
+    assert_eq!(world.partition().leader, NodeId(2));
     for id in [2, 3] {
         world.step(Event::Crash(id));
     }
@@ -211,7 +213,7 @@ fn node_with_full_disk_leads_only_as_a_last_resort() {
     world.step(Event::RunController);
     assert_eq!(
         world.partition().leader,
-        1,
+        NodeId(1),
         "a full disk still serves consumers"
     );
 }
@@ -233,7 +235,7 @@ fn failover_avoids_the_follower_that_the_leader_reported_as_lagging() {
     ] {
         world.step(event);
     }
-    assert_eq!(world.partition().leader, 3);
+    assert_eq!(world.partition().leader, NodeId(3));
 }
 
 #[test]
@@ -241,7 +243,7 @@ fn stopping_node_does_not_get_its_leaderships_back() {
     let mut world = World::new();
     world.controller.set_disk_full(NodeId(1), true);
     world.step(Event::RunController);
-    assert_eq!(world.partition().leader, 2);
+    assert_eq!(world.partition().leader, NodeId(2));
     world.controller.set_disk_full(NodeId(1), false);
     for (is_stopping, leader) in [(true, 2), (false, 1)] {
         let status = NodeStatus {
@@ -255,7 +257,7 @@ fn stopping_node_does_not_get_its_leaderships_back() {
             .into_iter()
             .for_each(|id| world.step(Event::Heartbeat(id)));
         world.step(Event::RunController);
-        assert_eq!(world.partition().leader, leader);
+        assert_eq!(world.partition().leader, NodeId(leader));
     }
 }
 
@@ -272,7 +274,7 @@ fn new_controller_does_not_move_leaderships_back_at_once() {
             .into_iter()
             .for_each(|id| world.step(Event::Heartbeat(id)));
         world.step(Event::RunController);
-        assert_eq!(world.partition().leader, leader);
+        assert_eq!(world.partition().leader, NodeId(leader));
     }
 }
 
@@ -286,7 +288,7 @@ fn internal_topic_is_expanded_only_if_a_node_is_available() {
         partitions: -1,
         replication_factor: -1,
         has_automatic_replicas: false,
-        assignment: vec![vec![1, 2]],
+        assignment: vec![vec![NodeId(1), NodeId(2)]],
         overrides: Overrides::new(),
     });
     let internal = |world: &World| {
@@ -297,8 +299,8 @@ fn internal_topic_is_expanded_only_if_a_node_is_available() {
         topic: topic_id(2),
         index: 0,
         version: internal(&world).version,
-        leader: 1,
-        isr: vec![1],
+        leader: NodeId(1),
+        isr: vec![NodeId(1)],
         replicas: Vec::new(),
         unclean: false,
         judged: Vec::new(),
@@ -308,7 +310,7 @@ fn internal_topic_is_expanded_only_if_a_node_is_available() {
         partitions: vec![shrink],
     });
     let shrunk = internal(&world);
-    assert_eq!(shrunk.isr, [1]);
+    assert_eq!(shrunk.isr, [NodeId(1)]);
     // Several rounds, because failover takes precedence over expansion.
     let settle = |world: &mut World| {
         for _ in 0..4 {
@@ -330,5 +332,5 @@ fn internal_topic_is_expanded_only_if_a_node_is_available() {
 
     world.step(Event::Restart(3));
     settle(&mut world);
-    assert_eq!(internal(&world).replicas, NODES);
+    assert_eq!(internal(&world).replicas, NODES.map(NodeId));
 }

@@ -27,7 +27,7 @@ const LEVEL_0_SNAPSHOT: &str = concat!(
 );
 
 fn replay(level: FeatureLevel) -> Image {
-    let mut image = Image::new(TopicId([1; 16]).to_string(), 1, Arc::default()).unwrap();
+    let mut image = Image::new(TopicId([1; 16]).to_string(), NodeId(1), Arc::default()).unwrap();
     image.feature_level = level;
     for command in LOG {
         apply(&mut image, &Command::decode(command.as_bytes()).unwrap()).unwrap();
@@ -48,8 +48,11 @@ fn level_0_gives_the_snapshot_of_the_previous_release() {
 fn level_1_leaves_the_isr_empty_when_its_last_disk_is_replaced() {
     let image = replay(FeatureLevel::V1);
     let partition = &image.topic("t").unwrap().partitions[0];
-    assert_eq!((partition.leader, &partition.isr), (-1, &Vec::new()));
-    let decoded = snapshot::decode(&snapshot::encode(&image), 1, Arc::default());
+    assert_eq!(
+        (partition.leader, &partition.isr),
+        (NodeId::NONE, &Vec::new())
+    );
+    let decoded = snapshot::decode(&snapshot::encode(&image), NodeId(1), Arc::default());
     assert_eq!(decoded, Ok(image));
 }
 
@@ -79,7 +82,7 @@ fn raise_after(change: &Command) -> Result<FeatureLevel, ApplyError> {
 #[test]
 fn level_does_not_rise_after_a_member_restarted_or_joined() {
     let restart = Command::RegisterNode {
-        id: 1,
+        id: NodeId(1),
         host: "h".into(),
         port: 1,
         rack: None,
@@ -96,7 +99,7 @@ fn level_does_not_rise_after_a_member_restarted_or_joined() {
     };
     let join = Command::AddMember {
         member: QuorumMember {
-            node: 3,
+            node: NodeId(3),
             raft: 4,
             directory: "d".into(),
             address: "h:3".into(),
@@ -105,7 +108,13 @@ fn level_does_not_rise_after_a_member_restarted_or_joined() {
         gives_up: false,
         is_picked: false,
     };
-    assert_eq!(raise_after(&restart), Err(ApplyError::MemberChanged(1)));
-    assert_eq!(raise_after(&join), Err(ApplyError::MemberChanged(3)));
+    assert_eq!(
+        raise_after(&restart),
+        Err(ApplyError::MemberChanged(NodeId(1)))
+    );
+    assert_eq!(
+        raise_after(&join),
+        Err(ApplyError::MemberChanged(NodeId(3)))
+    );
     assert_eq!(raise_after(&create(1, "u", 1)), Ok(FeatureLevel::V1));
 }

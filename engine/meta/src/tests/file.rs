@@ -4,7 +4,6 @@ use super::*;
 use crate::format::{Recovered, Tail, encode_file, encode_records, recover};
 use crate::member::initial_snapshot;
 use crate::{MetaError, snapshot};
-use millrace_base::node_id::NodeId;
 use raft::eraftpb::{Entry, HardState};
 
 const LOG_ID: u64 = 0x1234_5678_9abc_def0;
@@ -32,8 +31,13 @@ fn sample() -> (Vec<u8>, Vec<usize>) {
     let (metadata, hard_state) = initial_snapshot(&[NodeId(1)]);
     let mut image = empty_image();
     image.version = 1;
-    let (mut file, mut tail) =
-        encode_file(1, LOG_ID, &metadata, &hard_state, &snapshot::encode(&image));
+    let (mut file, mut tail) = encode_file(
+        NodeId(1),
+        LOG_ID,
+        &metadata,
+        &hard_state,
+        &snapshot::encode(&image),
+    );
     let mut ends = vec![file.len()];
     let batches = [
         encode_records(&[entry(2, 10), entry(3, 0)], Some(&state(1))),
@@ -52,7 +56,7 @@ fn sample() -> (Vec<u8>, Vec<usize>) {
 }
 
 fn read(file: &[u8]) -> Result<Recovered, MetaError> {
-    recover(file, "metadata", 1)
+    recover(file, "metadata", NodeId(1))
 }
 
 #[test]
@@ -71,7 +75,7 @@ fn file_round_trips() {
     assert_eq!(recovered.entries[2].data.len(), 9_000);
     assert_eq!(recovered.hard_state, state(4));
     assert_eq!(recovered.snapshot.index, 1);
-    let image = snapshot::decode(&file[recovered.image.clone()], 1, Arc::default());
+    let image = snapshot::decode(&file[recovered.image.clone()], NodeId(1), Arc::default());
     assert_eq!(image.expect("an image").version, 1);
     // The recovered tail continues where the writer's would.
     let (bytes, _) = recovered.tail.batch(&encode_records(&[entry(7, 1)], None));
@@ -186,13 +190,13 @@ fn torn_tails_are_truncated() {
 #[test]
 fn foreign_files_are_rejected() {
     let (file, _) = sample();
-    let error = recover(&file, "metadata", 2).expect_err("another node's file");
+    let error = recover(&file, "metadata", NodeId(2)).expect_err("another node's file");
     assert_eq!(
         error,
         MetaError::WrongNode {
             file: "metadata".to_string(),
-            stored: 1,
-            given: 2
+            stored: NodeId(1),
+            given: NodeId(2)
         }
     );
 
@@ -222,7 +226,7 @@ fn foreign_files_are_rejected() {
 fn invalid_records_with_valid_checksums_are_rejected() {
     let (metadata, hard_state) = initial_snapshot(&[NodeId(1)]);
     let image = snapshot::encode(&empty_image());
-    let (file, tail) = encode_file(1, LOG_ID, &metadata, &hard_state, &image);
+    let (file, tail) = encode_file(NodeId(1), LOG_ID, &metadata, &hard_state, &image);
     let with = |tail: &Tail, body: &[u8]| [file.clone(), tail.batch(body).0].concat();
     let old_term = Entry {
         term: 0,
@@ -270,7 +274,7 @@ fn invalid_records_with_valid_checksums_are_rejected() {
     }
     let mut no_voters = metadata.clone();
     no_voters.mut_conf_state().voters.clear();
-    let (file, _) = encode_file(1, LOG_ID, &no_voters, &hard_state, &image);
+    let (file, _) = encode_file(NodeId(1), LOG_ID, &no_voters, &hard_state, &image);
     assert!(
         read(&file)
             .expect_err("no members")

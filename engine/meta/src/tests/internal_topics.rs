@@ -4,16 +4,17 @@ use crate::internal_topics::{InternalTopic, SCHEMAS_TOPIC, data_loss};
 use crate::names::INTERNAL_TOPICS;
 use crate::{Command, ConfigEdit, ConfigOp, FeatureLevel, Image, Outcome, Overrides};
 use crate::{limits, machine, producer_ids, schema_ids, snapshot};
+use millrace_types::node_id::NodeId;
 use millrace_types::{LeaderEpoch, TopicId};
 use std::collections::BTreeMap;
 
 const ID: TopicId = TopicId([7; 16]);
 
 fn image_with(topic: &str, overrides: Overrides) -> Image {
-    let mut image = Image::new(ID.to_string(), 1, Default::default()).unwrap();
+    let mut image = Image::new(ID.to_string(), NodeId(1), Default::default()).unwrap();
     image.feature_level = FeatureLevel::V5;
     let register = Command::RegisterNode {
-        id: 1,
+        id: NodeId(1),
         host: "one".into(),
         port: 9092,
         rack: None,
@@ -51,7 +52,7 @@ fn loses_data(image: &Image, command: &Command) -> bool {
 }
 
 fn reloaded(image: &Image) -> Image {
-    snapshot::decode(&snapshot::encode(image), 1, Default::default()).unwrap()
+    snapshot::decode(&snapshot::encode(image), NodeId(1), Default::default()).unwrap()
 }
 
 #[test]

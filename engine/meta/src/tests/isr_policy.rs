@@ -2,8 +2,8 @@
 
 use crate::isr_policy::{Decider, Decision, Fault, IsrView, Member, decide};
 use Fault::*;
-use millrace_base::node_id::NodeId;
 use millrace_types::Offset;
+use millrace_types::node_id::NodeId;
 
 const LEADER: Decider = Decider::Leader { is_waiting: false };
 const CONTROLLER: Decider = Decider::Controller { wanted: &[] };
@@ -141,7 +141,9 @@ fn paused_leader_is_replaced_only_by_a_member_with_all_acknowledged_records() {
 
 #[test]
 fn suspect_leads_only_as_a_last_resort() {
-    let preferred = Decider::Controller { wanted: &[2] };
+    let preferred = Decider::Controller {
+        wanted: &[NodeId(2)],
+    };
     assert_eq!(
         decide(&view(&[None, Some(SlowLink)], 1), preferred),
         Decision::Keep

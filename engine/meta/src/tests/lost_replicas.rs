@@ -11,7 +11,7 @@ const INCARNATION: u64 = 7;
 
 pub(super) fn registration(id: i32, incarnation: u64) -> Command {
     Command::RegisterNode {
-        id,
+        id: NodeId(id),
         host: format!("host{id}"),
         port: 9092,
         rack: None,
@@ -38,7 +38,7 @@ fn image_with(assignment: &[&[i32]]) -> Image {
         partitions: -1,
         replication_factor: -1,
         has_automatic_replicas: false,
-        assignment: assignment.iter().map(|nodes| nodes.to_vec()).collect(),
+        assignment: assignment.iter().map(|replicas| nodes(replicas)).collect(),
         overrides: Overrides::new(),
     };
     for step in [
@@ -67,7 +67,10 @@ fn only_lost_replicas_leave_the_isr_and_the_old_incarnation_cannot_rejoin() {
     let (intact, lose) = (partition(&image, 1), lose_first(&image, false));
     apply(&mut image, &lose).unwrap();
     let left = partition(&image, 0);
-    assert_eq!((left.leader, left.isr.clone()), (-1, vec![2]));
+    assert_eq!(
+        (left.leader, left.isr.clone()),
+        (NodeId::NONE, vec![NodeId(2)])
+    );
     assert_eq!(partition(&image, 1), intact);
 
     let expansion = Command::ChangePartitions {
@@ -76,19 +79,22 @@ fn only_lost_replicas_leave_the_isr_and_the_old_incarnation_cannot_rejoin() {
             topic: topic_id(1),
             index: 0,
             version: left.version,
-            leader: 2,
-            isr: vec![2, 1],
+            leader: NodeId(2),
+            isr: vec![NodeId(2), NodeId(1)],
             replicas: Vec::new(),
             unclean: false,
-            judged: vec![(1, INCARNATION)],
+            judged: vec![(NodeId(1), INCARNATION)],
         }],
     };
     apply(&mut image, &expansion).unwrap();
     assert_eq!(partition(&image, 0), left);
 
     apply(&mut image, &registration(1, 99)).unwrap();
-    assert_eq!(apply(&mut image, &lose), Err(ApplyError::MemberChanged(1)));
-    assert!(image.is_alive(1));
+    assert_eq!(
+        apply(&mut image, &lose),
+        Err(ApplyError::MemberChanged(NodeId(1)))
+    );
+    assert!(image.is_alive(NodeId(1)));
 }
 
 #[test]
@@ -104,6 +110,9 @@ fn last_in_sync_replica_is_lost_only_with_consent() {
 
     apply(&mut image, &lose_first(&before, true)).unwrap();
     let emptied = partition(&image, 0);
-    assert_eq!((emptied.leader, emptied.unclean), (1, emptied.leader_epoch));
+    assert_eq!(
+        (emptied.leader, emptied.unclean),
+        (NodeId(1), emptied.leader_epoch)
+    );
     assert_eq!(partition(&image, 1), partition(&before, 1));
 }

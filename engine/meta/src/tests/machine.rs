@@ -42,7 +42,7 @@ fn topics_are_created_found_and_deleted() {
     let b = topic(&image, "b");
     assert_eq!(b.id, topic_id(1));
     assert_eq!(image.topic_by_id(topic_id(1)), Some(&b));
-    let leaders: Vec<i32> = b.partitions.iter().map(|p| p.leader).collect();
+    let leaders: Vec<i32> = b.partitions.iter().map(|p| p.leader.0).collect();
     assert_eq!(leaders, [1, 2, 1], "spread over the nodes");
     assert!(
         b.partitions
@@ -74,7 +74,7 @@ fn topics_are_created_found_and_deleted() {
 fn rejected_commands_give_a_reason_and_change_nothing() {
     let mut image = two_nodes();
     run(&mut image, &[create(1, "a.b", 2)]);
-    type Change<'a> = &'a dyn Fn(&mut i32, &mut i16, &mut Vec<Vec<i32>>);
+    type Change<'a> = &'a dyn Fn(&mut i32, &mut i16, &mut Vec<Vec<NodeId>>);
     let with = |change: Change<'_>| {
         let mut command = create(9, "new", 1);
         let Command::CreateTopic {
@@ -130,11 +130,11 @@ fn rejected_commands_give_a_reason_and_change_nothing() {
             "Unable to replicate the partition 3 time(s): The target replication factor of 3 cannot be reached because only 2 broker(s) are registered.",
         ),
         (
-            with(&|p, f, a| (*p, *f, *a) = (3, -1, vec![vec![1]])),
+            with(&|p, f, a| (*p, *f, *a) = (3, -1, vec![nodes(&[1])])),
             "The number of partitions does not agree with the assignment.",
         ),
         (
-            with(&|p, f, a| (*p, *f, *a) = (-1, 2, vec![vec![1]])),
+            with(&|p, f, a| (*p, *f, *a) = (-1, 2, vec![nodes(&[1])])),
             "The replication factor does not agree with the assignment.",
         ),
         (
@@ -142,15 +142,15 @@ fn rejected_commands_give_a_reason_and_change_nothing() {
             "The manual partition assignment includes an empty replica list.",
         ),
         (
-            with(&|p, f, a| (*p, *f, *a) = (-1, -1, vec![vec![1, 1]])),
+            with(&|p, f, a| (*p, *f, *a) = (-1, -1, vec![nodes(&[1, 1])])),
             "The manual partition assignment includes the broker 1 more than once.",
         ),
         (
-            with(&|p, f, a| (*p, *f, *a) = (-1, -1, vec![vec![1, 7]])),
+            with(&|p, f, a| (*p, *f, *a) = (-1, -1, vec![nodes(&[1, 7])])),
             "The manual partition assignment includes broker 7, but no such broker is registered.",
         ),
         (
-            with(&|p, f, a| (*p, *f, *a) = (-1, -1, vec![vec![1], vec![1, 2]])),
+            with(&|p, f, a| (*p, *f, *a) = (-1, -1, vec![nodes(&[1]), nodes(&[1, 2])])),
             "The manual partition assignment includes a partition with 2 replica(s), but this is not consistent with previous partitions, which have 1 replica(s).",
         ),
         (Command::DeleteTopic { id: topic_id(9) }, &unknown),
@@ -164,25 +164,31 @@ fn rejected_commands_give_a_reason_and_change_nothing() {
             "The topic a.b currently has 2 partition(s); -1 would not be an increase.",
         ),
         (
-            add(4, vec![vec![1]]),
+            add(4, vec![vec![NodeId(1)]]),
             "Attempted to add 2 additional partition(s), but only 1 assignment(s) were specified.",
         ),
         (
-            add(3, vec![vec![1, 2]]),
+            add(3, vec![vec![NodeId(1), NodeId(2)]]),
             "The manual partition assignment includes a partition with 2 replica(s), but this is not consistent with previous partitions, which have 1 replica(s).",
         ),
         (set(1, "nope", Some("1")), "Unknown topic config name: nope"),
         (set(9, "retention.ms", Some("1")), &unknown),
         (
-            Command::AllocateProducerIds { node: 7, count: 1 },
+            Command::AllocateProducerIds {
+                node: NodeId(7),
+                count: 1,
+            },
             "Node 7 is not registered.",
         ),
         (
-            Command::AllocateProducerIds { node: 1, count: 0 },
+            Command::AllocateProducerIds {
+                node: NodeId(1),
+                count: 0,
+            },
             "The number of producer IDs must be between 1 and 1000000.",
         ),
         (
-            Command::BumpLeaderEpochs { node: 7 },
+            Command::BumpLeaderEpochs { node: NodeId(7) },
             "Node 7 is not registered.",
         ),
         (
@@ -191,7 +197,7 @@ fn rejected_commands_give_a_reason_and_change_nothing() {
         ),
         (
             Command::RegisterNode {
-                id: 1,
+                id: NodeId(1),
                 host: String::new(),
                 port: 1,
                 rack: None,
@@ -201,7 +207,7 @@ fn rejected_commands_give_a_reason_and_change_nothing() {
         ),
         (
             Command::SetBrokerConfig {
-                node: Some(7),
+                node: Some(NodeId(7)),
                 edit: ConfigEdit::set([]),
             },
             "Node 7 is not registered.",
@@ -263,7 +269,7 @@ fn settings_take_effect_and_are_counted() {
     ));
     run(
         &mut image,
-        &[broker(Some(2), "log.retention.ms", Some("8"))],
+        &[broker(Some(NodeId(2)), "log.retention.ms", Some("8"))],
     );
     assert_eq!(
         topic(&image, "b").config.retention_ms,
@@ -272,7 +278,7 @@ fn settings_take_effect_and_are_counted() {
     );
     run(
         &mut image,
-        &[broker(Some(1), "log.retention.ms", Some("9"))],
+        &[broker(Some(NodeId(1)), "log.retention.ms", Some("9"))],
     );
     assert_eq!(
         topic(&image, "b").config.retention_ms,
@@ -288,8 +294,8 @@ fn settings_take_effect_and_are_counted() {
     run(
         &mut image,
         &[
-            broker(Some(1), "log.retention.ms", None),
-            broker(Some(2), "log.retention.ms", None),
+            broker(Some(NodeId(1)), "log.retention.ms", None),
+            broker(Some(NodeId(2)), "log.retention.ms", None),
             broker(None, "log.retention.ms", None),
             broker(None, "log.roll.ms", None),
             set(1, "retention.ms", None),
@@ -381,22 +387,28 @@ fn epochs_grow_only_where_the_node_leads() {
     let mut image = two_nodes();
     run(
         &mut image,
-        &[create(1, "a", 4), Command::BumpLeaderEpochs { node: 2 }],
+        &[
+            create(1, "a", 4),
+            Command::BumpLeaderEpochs { node: NodeId(2) },
+        ],
     );
     let epochs = |image: &Image| -> Vec<(i32, i32)> {
         topic(image, "a")
             .partitions
             .iter()
-            .map(|p| (p.leader, p.leader_epoch.0))
+            .map(|p| (p.leader.0, p.leader_epoch.0))
             .collect()
     };
     assert_eq!(epochs(&image), [(1, 0), (2, 1), (1, 0), (2, 1)]);
     let add = Command::AddPartitions {
         id: topic_id(1),
         new_total: 6,
-        assignment: vec![vec![2], vec![1]],
+        assignment: vec![vec![NodeId(2)], vec![NodeId(1)]],
     };
-    run(&mut image, &[add, Command::BumpLeaderEpochs { node: 1 }]);
+    run(
+        &mut image,
+        &[add, Command::BumpLeaderEpochs { node: NodeId(1) }],
+    );
     assert_eq!(
         epochs(&image),
         [(1, 1), (2, 1), (1, 1), (2, 1), (2, 0), (1, 1)]
@@ -409,14 +421,14 @@ fn producer_ids_are_never_allocated_twice() {
     let mut image = two_nodes();
     let take = |node, count| Command::AllocateProducerIds { node, count };
     assert_eq!(
-        apply(&mut image, &take(1, 1000)),
+        apply(&mut image, &take(NodeId(1), 1000)),
         Ok(Outcome::ProducerIds {
             first: 0,
             count: 1000
         })
     );
     assert_eq!(
-        apply(&mut image, &take(2, 5)),
+        apply(&mut image, &take(NodeId(2), 5)),
         Ok(Outcome::ProducerIds {
             first: 1000,
             count: 5
@@ -424,7 +436,7 @@ fn producer_ids_are_never_allocated_twice() {
     );
     image.next_producer_id = i64::MAX - 3;
     assert_eq!(
-        rejection(&image, &take(1, 4)),
+        rejection(&image, &take(NodeId(1), 4)),
         ApplyError::ProducerIdsExhausted
     );
 }
@@ -436,7 +448,7 @@ fn registration_is_idempotent_and_updates_the_address() {
     assert_eq!(apply(&mut image, &register(2)), Ok(Outcome::Done));
     assert_eq!(image, before);
     let moved = Command::RegisterNode {
-        id: 1,
+        id: NodeId(1),
         host: "b".to_string(),
         port: 1,
         rack: Some("r".to_string()),
@@ -444,10 +456,10 @@ fn registration_is_idempotent_and_updates_the_address() {
     };
     assert_eq!(apply(&mut image, &moved), Ok(Outcome::Done));
     assert_eq!(
-        image.broker(1).map(|b| (b.host.as_str(), b.port)),
+        image.broker(NodeId(1)).map(|b| (b.host.as_str(), b.port)),
         Some(("b", 1))
     );
-    assert!(image.brokers.iter().map(|b| b.id).eq([1, 2]));
+    assert!(image.brokers.iter().map(|b| b.id.0).eq([1, 2]));
 }
 
 #[test]
@@ -458,7 +470,7 @@ fn older_image_is_unaffected_by_later_commands() {
     run(
         &mut image,
         &[
-            Command::BumpLeaderEpochs { node: 1 },
+            Command::BumpLeaderEpochs { node: NodeId(1) },
             create(2, "b", 1),
             set(1, "retention.ms", Some("1")),
         ],
@@ -467,10 +479,10 @@ fn older_image_is_unaffected_by_later_commands() {
     let partition = PartitionMeta {
         unclean: LeaderEpoch::NONE,
         version: 0,
-        leader: 1,
+        leader: NodeId(1),
         leader_epoch: LeaderEpoch::FIRST,
-        replicas: vec![1],
-        isr: vec![1],
+        replicas: vec![NodeId(1)],
+        isr: vec![NodeId(1)],
         reassignment: None,
     };
     assert_eq!(topic(&before, "a").partitions, [partition]);
@@ -554,7 +566,7 @@ fn snapshots_round_trip() {
             image.version += 1;
         }
         let text = snapshot::encode(&image);
-        let read = snapshot::decode(&text, 1, Arc::default()).expect("a valid snapshot");
+        let read = snapshot::decode(&text, NodeId(1), Arc::default()).expect("a valid snapshot");
         assert_eq!(read, image);
         assert_eq!(snapshot::encode(&read), text);
     }
@@ -587,12 +599,12 @@ fn invalid_snapshots_are_rejected() {
     ];
     for case in cases {
         assert!(
-            snapshot::decode(case.as_bytes(), 1, Arc::default()).is_err(),
+            snapshot::decode(case.as_bytes(), NodeId(1), Arc::default()).is_err(),
             "{case}"
         );
     }
     for len in 0..text.len() {
-        assert!(snapshot::decode(&text.as_bytes()[..len], 1, Arc::default()).is_err());
+        assert!(snapshot::decode(&text.as_bytes()[..len], NodeId(1), Arc::default()).is_err());
     }
 }
 
@@ -673,6 +685,6 @@ fn feature_level_6_allows_more_acls_if_they_fit_a_snapshot() {
     assert_eq!(fill(FeatureLevel::V6, "").acls.len(), 250_000);
     let image = fill(FeatureLevel::V6, &"\n".repeat(200));
     assert_eq!(image.acls.len(), 30_000);
-    let read = snapshot::decode(&snapshot::encode(&image), 1, Arc::default()).unwrap();
+    let read = snapshot::decode(&snapshot::encode(&image), NodeId(1), Arc::default()).unwrap();
     assert!(read.acls == image.acls);
 }

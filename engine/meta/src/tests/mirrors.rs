@@ -5,6 +5,7 @@ use crate::access::{Acl, Operation, Pattern, Resource};
 use crate::mirrors::{MirrorChange, MirrorSpec, Promotion, StopReason, TopicStop};
 use crate::{ApplyError, Command, FeatureLevel, Image, machine, snapshot};
 use millrace_types::LeaderEpoch;
+use millrace_types::node_id::NodeId;
 use std::sync::Arc;
 
 /// Also checks that a snapshot restores the result, and that a rejected change has no effect.
@@ -13,7 +14,7 @@ fn apply(image: &mut Image, change: MirrorChange) -> Result<(), ApplyError> {
     let result = machine::apply(image, &Command::ChangeMirrors(change));
     assert!(result.is_ok() || *image == before);
     assert_eq!(
-        snapshot::decode(&snapshot::encode(image), 1, Arc::default()).unwrap(),
+        snapshot::decode(&snapshot::encode(image), NodeId(1), Arc::default()).unwrap(),
         *image
     );
     result.map(drop)

@@ -23,6 +23,7 @@ use super::access::quotas::Limit;
 use super::access::{Quota, QuotaEntity};
 use super::{Command, ConfigEdit, Image, Overrides};
 use millrace_types::TopicId;
+use millrace_types::node_id::NodeId;
 use std::sync::Arc;
 
 pub fn topic_id(n: u64) -> TopicId {
@@ -31,12 +32,20 @@ pub fn topic_id(n: u64) -> TopicId {
 
 pub fn empty_image() -> Image {
     let cluster_id = topic_id(0).to_string();
-    Image::new(cluster_id, 1, Arc::default()).expect("empty settings are valid")
+    Image::new(cluster_id, NodeId(1), Arc::default()).expect("empty settings are valid")
+}
+
+pub fn nodes(numbers: &[i32]) -> Vec<NodeId> {
+    numbers.iter().copied().map(NodeId).collect()
+}
+
+pub fn numbers(nodes: &[NodeId]) -> Vec<i32> {
+    nodes.iter().map(|node| node.0).collect()
 }
 
 pub fn register(id: i32) -> Command {
     Command::RegisterNode {
-        id,
+        id: NodeId(id),
         host: format!("host{id}"),
         port: 9092,
         peer: None,
@@ -90,12 +99,12 @@ pub fn random_command(random: &mut impl FnMut() -> u64) -> Command {
             let edit =
                 ConfigEdit::set([("log.segment.ms".replace("segment", "roll"), Some(value))]);
             Command::SetBrokerConfig {
-                node: [None, Some(1)][(random() % 2) as usize],
+                node: [None, Some(NodeId(1))][(random() % 2) as usize],
                 edit,
             }
         }
         8 => Command::AllocateProducerIds {
-            node: 1,
+            node: NodeId(1),
             count: 1 + (random() % 1000) as u32,
         },
         9 => Command::ChangeQuotas {
@@ -108,6 +117,6 @@ pub fn random_command(random: &mut impl FnMut() -> u64) -> Command {
                 .collect(),
             remove: [Quota::RequestPercentage][..(random() % 2) as usize].to_vec(),
         },
-        _ => Command::BumpLeaderEpochs { node: 1 },
+        _ => Command::BumpLeaderEpochs { node: NodeId(1) },
     }
 }

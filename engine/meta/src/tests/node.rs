@@ -18,7 +18,7 @@ const FILE: &str = "/data/meta/metadata";
 
 fn info(id: i32) -> NodeInfo {
     NodeInfo {
-        id,
+        id: NodeId(id),
         host: format!("host{id}"),
         port: 9092,
         peer: None,
@@ -60,7 +60,7 @@ fn fresh_node_bootstraps_a_cluster_immediately() {
     let image = handle.image();
     assert_eq!(image.cluster_id.len(), 22);
     assert_eq!(
-        image.broker(1).map(|b| (b.host.as_str(), b.port)),
+        image.broker(NodeId(1)).map(|b| (b.host.as_str(), b.port)),
         Some(("host1", 9092))
     );
     // In virtual time. An election by timer would take hundreds of times as long.
@@ -194,7 +194,11 @@ fn the_log_is_replaced_by_a_snapshot() {
     );
     let again = sim.block_on(open_default()).expect("the metadata reopens");
     let mut expected = without_version(&live);
-    apply(&mut expected, &Command::BumpLeaderEpochs { node: 1 }).expect("registered");
+    apply(
+        &mut expected,
+        &Command::BumpLeaderEpochs { node: NodeId(1) },
+    )
+    .expect("registered");
     assert_eq!(without_version(&again.image()), expected);
 }
 
@@ -258,7 +262,7 @@ fn run_until_crash(sim: &Sim, before: Image, round: u32) -> Image {
     // The state that this run started from: the last model, or a new cluster.
     let start = |mut image: Image| {
         apply(&mut image, &register(1)).expect("valid");
-        apply(&mut image, &Command::BumpLeaderEpochs { node: 1 }).expect("registered");
+        apply(&mut image, &Command::BumpLeaderEpochs { node: NodeId(1) }).expect("registered");
         without_version(&image)
     };
     let opened = opened
@@ -511,8 +515,8 @@ fn unreadable_files_are_reported_and_left_alone() {
     assert!(matches!(
         other.err(),
         Some(MetaError::WrongNode {
-            stored: 1,
-            given: 2,
+            stored: NodeId(1),
+            given: NodeId(2),
             ..
         })
     ));
@@ -585,7 +589,7 @@ fn commands_of_a_newer_version_are_not_skipped() {
         handle.close().await.expect("closed");
     });
     let mut bytes = file(&sim);
-    let recovered = recover(&bytes, FILE, 1).expect("an intact file");
+    let recovered = recover(&bytes, FILE, NodeId(1)).expect("an intact file");
     let last = recovered.entries.last().expect("the registration");
     let data = br#"{"paint_topic":{"colour":"red"}}"#;
     let entry = Entry {
@@ -710,7 +714,7 @@ fn oversized_commands_never_reach_the_log() {
         let len = file(&Sim::handle()).len();
         let mut huge = create(1, "a", -1);
         if let Command::CreateTopic { assignment, .. } = &mut huge {
-            *assignment = vec![vec![i32::MAX; 16]; limits::COMMAND_BYTES_MAX / 100];
+            *assignment = vec![vec![NodeId(i32::MAX); 16]; limits::COMMAND_BYTES_MAX / 100];
         }
         let rejected = handle.propose(huge).await;
         assert!(

@@ -12,7 +12,6 @@ use crate::planner::{self, DiskSpace, DiskUsage, Obstacle, PlanInputs};
 use crate::quorum_plan::{self, QuorumStep};
 use crate::reassignment::ReassignmentRequest;
 use crate::voters::{joint_change, raft_id};
-use millrace_base::node_id::NodeId;
 use millrace_types::PartitionId;
 use millrace_types::owner::shard_of;
 use raft::eraftpb::ConfState;
@@ -38,7 +37,7 @@ fn create_placed(image: &mut Image, number: u64, partitions: i32) {
     create_avoiding(image, number, partitions, &BTreeSet::new());
 }
 
-fn create_avoiding(image: &mut Image, number: u64, partitions: i32, impaired: &BTreeSet<i32>) {
+fn create_avoiding(image: &mut Image, number: u64, partitions: i32, impaired: &BTreeSet<NodeId>) {
     let mut command = create(number, &format!("t{number}"), partitions);
     if let Command::CreateTopic {
         replication_factor, ..
@@ -62,7 +61,7 @@ fn cluster(nodes: i32, racks: i32) -> Image {
 
 fn lose(image: &mut Image, node: i32) {
     let nodes = vec![NodeChange {
-        node,
+        node: NodeId(node),
         incarnation: INCARNATION,
         away: true,
     }];
@@ -78,7 +77,13 @@ fn lose(image: &mut Image, node: i32) {
         since_ms: 0,
         is_lost: true,
     };
-    assert!(operate(image, Operation::SetOutage { node, outage }));
+    assert!(operate(
+        image,
+        Operation::SetOutage {
+            node: NodeId(node),
+            outage
+        }
+    ));
 }
 
 /// Has the first live replica lead each partition.
@@ -88,7 +93,9 @@ fn fail_over(image: &mut Image) {
         let mut topic = Topic::clone(topic);
         for partition in &mut topic.partitions {
             let mut replicas = partition.replicas.iter().copied();
-            partition.leader = replicas.find(|node| before.is_alive(*node)).unwrap_or(-1);
+            partition.leader = replicas
+                .find(|node| before.is_alive(*node))
+                .unwrap_or(NodeId::NONE);
         }
         image.put_topic(Arc::new(topic));
     }
@@ -121,7 +128,9 @@ fn settle(image: &mut Image) -> usize {
 
 fn replicas_on(topic: &Topic, node: i32) -> usize {
     let partitions = topic.partitions.iter();
-    partitions.filter(|p| p.replicas.contains(&node)).count()
+    partitions
+        .filter(|p| p.replicas.contains(&NodeId(node)))
+        .count()
 }
 
 fn spread(counts: impl Iterator<Item = usize>) -> usize {
@@ -131,7 +140,9 @@ fn spread(counts: impl Iterator<Item = usize>) -> usize {
 
 #[track_caller]
 fn assert_even(image: &Image, nodes: RangeInclusive<i32>) {
-    let loads: Vec<_> = nodes.map(|node| image.summary().load(node)).collect();
+    let loads: Vec<_> = nodes
+        .map(|node| image.summary().load(NodeId(node)))
+        .collect();
     assert!(
         spread(loads.iter().map(|load| load.replicas)) <= 1,
         "{loads:?}"
@@ -147,7 +158,7 @@ fn uses_three_racks(image: &Image) -> bool {
     partitions.all(|p| {
         p.replicas
             .iter()
-            .map(|node| node % 3)
+            .map(|node| node.0 % 3)
             .collect::<BTreeSet<_>>()
             .len()
             == 3
@@ -161,7 +172,7 @@ fn new_nodes_get_their_share_of_each_topic_with_few_copies() {
         join(&mut image, before + 1..=after, racks);
         let copied = settle(&mut image);
         let received: usize = (before + 1..=after)
-            .map(|node| image.summary().load(node).replicas)
+            .map(|node| image.summary().load(NodeId(node)).replicas)
             .sum();
         // Evening out the topics takes a few more.
         assert!(
@@ -195,7 +206,7 @@ fn new_nodes_lead_their_share_of_each_topic() {
                     .filter(|p| p.replicas[0] == node)
                     .count()
             };
-            let leaders = Vec::from_iter((1..=after).map(led));
+            let leaders = Vec::from_iter((1..=after).map(NodeId).map(led));
             assert!(
                 spread(leaders.iter().copied()) <= 2,
                 "{before} to {after} nodes: {leaders:?}"
@@ -229,10 +240,10 @@ fn racks_are_repaired_once_every_node_has_one() {
 fn drain_copies_only_the_replicas_of_the_drained_node() {
     for nodes in [4, 7] {
         let mut image = cluster(nodes, 0);
-        let held = image.summary().load(nodes).replicas;
+        let held = image.summary().load(NodeId(nodes)).replicas;
         start_removal(&mut image, nodes);
         assert_eq!(settle(&mut image), held);
-        assert_eq!(image.summary().load(nodes).replicas, 0);
+        assert_eq!(image.summary().load(NodeId(nodes)).replicas, 0);
     }
 }
 
@@ -249,14 +260,14 @@ fn new_partitions_avoid_offline_departing_and_impaired_nodes() {
     let mut image = cluster(6, 0);
     lose(&mut image, 2);
     start_removal(&mut image, 4);
-    create_avoiding(&mut image, 99, 30, &[6].into());
+    create_avoiding(&mut image, 99, 30, &[NodeId(6)].into());
     let used = image
         .topic("t99")
         .unwrap()
         .partitions
         .iter()
         .flat_map(|p| p.replicas.clone());
-    assert_eq!(used.collect::<BTreeSet<_>>(), [1, 3, 5].into());
+    assert_eq!(used.collect::<BTreeSet<_>>(), [1, 3, 5].map(NodeId).into());
 }
 
 #[test]
@@ -265,16 +276,17 @@ fn replica_is_not_sent_to_a_node_without_room() {
     start_removal(&mut image, 4);
     let held = image
         .partitions()
-        .filter(|id| image.partition(*id).unwrap().replicas.contains(&4));
+        .filter(|id| image.partition(*id).unwrap().replicas.contains(&NodeId(4)));
     let disk = |replicas| DiskUsage {
         total: 1_000,
         free: 150,
         replicas,
         ..Default::default()
     };
-    let mut disks: std::collections::BTreeMap<_, _> =
-        (1..=3).map(|node| (node, disk(Vec::new()))).collect();
-    disks.insert(4, disk(held.map(|id| (id, 60)).collect()));
+    let mut disks: std::collections::BTreeMap<_, _> = (1..=3)
+        .map(|node| (NodeId(node), disk(Vec::new())))
+        .collect();
+    disks.insert(NodeId(4), disk(held.map(|id| (id, 60)).collect()));
     let plan = planner::plan(
         &image,
         &PlanInputs {
@@ -288,7 +300,7 @@ fn replica_is_not_sent_to_a_node_without_room() {
             .iter()
             .filter(|(_, _, why)| *why == Obstacle::NoRoom)
             .count(),
-        image.summary().load(4).replicas
+        image.summary().load(NodeId(4)).replicas
     );
 }
 
@@ -313,12 +325,12 @@ fn node_without_room_for_its_share_is_named() {
             )
         };
         let inputs = PlanInputs {
-            disks: (1..=4).map(disk).collect(),
+            disks: (1..=4).map(NodeId).map(disk).collect(),
             ..Default::default()
         };
         planner::nodes_without_room(&image, &inputs)
     };
-    assert_eq!(without_room(159), [4]);
+    assert_eq!(without_room(159), [NodeId(4)]);
     assert!(without_room(160).is_empty());
 }
 
@@ -328,15 +340,15 @@ fn unresponsive_node_receives_nothing_and_holds_up_the_rebalance() {
     join(&mut image, 5..=5, 0);
     assert!(operate(&mut image, Operation::StartRebalance));
     let inputs = PlanInputs {
-        unresponsive: [5].into(),
+        unresponsive: [NodeId(5)].into(),
         ..Default::default()
     };
     let plan = planner::plan(&image, &inputs);
     assert!(plan.requests.is_empty() && !plan.is_balanced);
     start_removal(&mut image, 4);
     let requests = planner::plan(&image, &inputs).requests.into_iter();
-    let targets: BTreeSet<i32> = requests.flat_map(|r| r.replicas.unwrap()).collect();
-    assert_eq!(targets, [1, 2, 3].into());
+    let targets: BTreeSet<NodeId> = requests.flat_map(|r| r.replicas.unwrap()).collect();
+    assert_eq!(targets, [1, 2, 3].map(NodeId).into());
 }
 
 #[test]
@@ -349,7 +361,7 @@ fn lost_node_is_rebuilt_but_a_lost_rack_is_not() {
     };
     assert_eq!(
         copies_without(&[1]),
-        cluster(6, 3).summary().load(1).replicas
+        cluster(6, 3).summary().load(NodeId(1)).replicas
     );
     assert_eq!(copies_without(&[1, 4]), 0);
 }
@@ -370,7 +382,7 @@ fn assigned(nodes: i32, topics: &[&[&[i32]]]) -> Image {
             *replication_factor = partitions[0].len() as _;
             *assignment = partitions
                 .iter()
-                .map(|replicas| replicas.to_vec())
+                .map(|replicas| super::nodes(replicas))
                 .collect();
         }
         apply(&mut image, &command).unwrap();
@@ -380,7 +392,9 @@ fn assigned(nodes: i32, topics: &[&[&[i32]]]) -> Image {
 
 fn targets(image: &Image, inputs: &PlanInputs) -> Vec<Vec<i32>> {
     let requests = planner::plan(image, inputs).requests.into_iter();
-    requests.map(|request| request.replicas.unwrap()).collect()
+    requests
+        .map(|request| numbers(&request.replicas.unwrap()))
+        .collect()
 }
 
 #[test]
@@ -410,7 +424,7 @@ fn replica_has_to_fit_on_the_disk_of_its_shard() {
         targets(
             &image,
             &PlanInputs {
-                disks: [(1, two_disks), (3, source)].into(),
+                disks: [(NodeId(1), two_disks), (NodeId(3), source)].into(),
                 ..Default::default()
             },
         )
@@ -428,7 +442,7 @@ fn node_with_a_lower_batch_limit_is_only_the_last_resort_of_a_drain() {
             ..Default::default()
         });
         PlanInputs {
-            disks: (1..).zip(usage).collect(),
+            disks: (1..).map(NodeId).zip(usage).collect(),
             ..Default::default()
         }
     };
@@ -451,7 +465,7 @@ fn stalled_reassignment_is_redirected_unless_an_operator_has_requested_it() {
     let request = ReassignmentRequest {
         topic: id.topic,
         index: 0,
-        replicas: Some(vec![1]),
+        replicas: Some(vec![NodeId(1)]),
         version: None,
     };
     apply(
@@ -462,16 +476,16 @@ fn stalled_reassignment_is_redirected_unless_an_operator_has_requested_it() {
     )
     .unwrap();
     let full = PlanInputs {
-        full: [1].into(),
+        full: [NodeId(1)].into(),
         ..Default::default()
     };
     let stalled = PlanInputs {
-        stalled: [1].into(),
+        stalled: [NodeId(1)].into(),
         ..full.clone()
     };
     assert!(targets(&image, &stalled).is_empty());
     let planned = PlanInputs {
-        planned: [(id, vec![1])].into(),
+        planned: [(id, vec![NodeId(1)])].into(),
         ..stalled.clone()
     };
     assert_eq!(targets(&image, &planned), [[2]]);
@@ -479,7 +493,7 @@ fn stalled_reassignment_is_redirected_unless_an_operator_has_requested_it() {
     assert!(targets(&image, &full).is_empty());
     assert_eq!(targets(&image, &stalled), [[2]]);
     let failed_before = PlanInputs {
-        failed: [(2, id)].into(),
+        failed: [(NodeId(2), id)].into(),
         ..stalled
     };
     assert!(targets(&image, &failed_before).is_empty());
@@ -503,7 +517,7 @@ fn known_racks_count_while_a_node_has_none() {
     settle(&mut image);
     create_placed(&mut image, 99, 30);
     assert_eq!(planner::rack_violations(&image).count(), 0);
-    let held = image.summary().load(7).replicas;
+    let held = image.summary().load(NodeId(7)).replicas;
     let cause = image.operations.rebalance.unwrap();
     assert!(operate(&mut image, Operation::EndRebalance { cause }));
     start_removal(&mut image, 7);
@@ -519,7 +533,10 @@ fn removal_of_the_last_node_without_a_rack_starts_the_repair() {
     assert!(operate(&mut image, Operation::EndRebalance { cause }));
     assert_eq!(planner::rack_violations(&image).count(), 1);
     start_removal(&mut image, 4);
-    assert!(operate(&mut image, Operation::RemoveNode { node: 4 }));
+    assert!(operate(
+        &mut image,
+        Operation::RemoveNode { node: NodeId(4) }
+    ));
     fail_over(&mut image);
     assert_eq!(settle(&mut image), 1);
     assert_eq!(planner::rack_violations(&image).count(), 0);

@@ -5,7 +5,6 @@ use crate::format::{Tail, encode_file, recover};
 use crate::member::{MetaSnapshot, ProposalReply, RaftMember, initial_snapshot};
 use crate::voters::{new_raft_id, raft_id};
 use crate::{MetaError, Outcome, limits, snapshot, voters};
-use millrace_base::node_id::NodeId;
 use raft::eraftpb::{ConfChangeSingle, ConfChangeType, ConfChangeV2, HardState, Message};
 use std::collections::VecDeque;
 
@@ -26,12 +25,12 @@ impl Peer {
         let mut image = empty_image();
         image.version = 1;
         let text = snapshot::encode(&image);
-        let (file, _) = encode_file(id, id as u64, &metadata, &hard_state, &text);
+        let (file, _) = encode_file(NodeId(id), id as u64, &metadata, &hard_state, &text);
         Peer::start(id, file)
     }
 
     fn start(id: i32, file: Vec<u8>) -> Peer {
-        let recovered = recover(&file, "file", id).expect("a valid file");
+        let recovered = recover(&file, "file", NodeId(id)).expect("a valid file");
         let tail = recovered.tail.clone();
         let text = recovered.image.clone();
         let member = RaftMember::new(
@@ -56,7 +55,13 @@ impl Peer {
     fn replace(&mut self, with: &MetaSnapshot) {
         let text = snapshot::encode(&with.image);
         let log_id = self.tail.log_id + 100;
-        let (file, tail) = encode_file(self.id, log_id, &with.metadata, &with.hard_state, &text);
+        let (file, tail) = encode_file(
+            NodeId(self.id),
+            log_id,
+            &with.metadata,
+            &with.hard_state,
+            &text,
+        );
         (self.file, self.tail) = (file, tail);
         self.replaced += 1;
     }
@@ -363,7 +368,7 @@ impl Quorum {
         };
         let text = snapshot::encode(&applied.image);
         let (file, _) = encode_file(
-            node,
+            NodeId(node),
             random,
             &applied.snapshot_metadata(),
             &hard_state,
@@ -456,7 +461,7 @@ fn committed_entry_survives_disk_loss() -> bool {
         all.voters.retain(|id| voters::node_of(*id) != NodeId(2));
         all.learners.push(raft);
     }
-    let (file, _) = encode_file(2, 7, &members, &hard_state, &text);
+    let (file, _) = encode_file(NodeId(2), 7, &members, &hard_state, &text);
     quorum.peers[1] = Peer::start(2, file);
     quorum.isolated = vec![1];
     quorum.tick(60);

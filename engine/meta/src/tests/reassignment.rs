@@ -24,7 +24,7 @@ fn image_with(assignment: Vec<Vec<i32>>, min_isr: usize) -> Image {
         partitions: -1,
         replication_factor: -1,
         has_automatic_replicas: false,
-        assignment,
+        assignment: assignment.iter().map(|replicas| nodes(replicas)).collect(),
         overrides: [("min.insync.replicas".to_string(), min_isr.to_string())].into(),
     };
     apply(&mut image, &create).unwrap();
@@ -40,7 +40,7 @@ fn reassigning(from: &[i32], to: &[i32], min_isr: usize) -> Image {
     let requests = vec![ReassignmentRequest {
         topic: topic_id(1),
         index: 0,
-        replicas: Some(to.to_vec()),
+        replicas: Some(nodes(to)),
         version: None,
     }];
     apply(
@@ -83,7 +83,13 @@ pub(super) fn start_removal(image: &mut Image, node: i32) {
         successor: None,
         allows_fewer_replicas: false,
     });
-    assert!(operate(image, Operation::SetDeparture { node, departure }));
+    assert!(operate(
+        image,
+        Operation::SetDeparture {
+            node: NodeId(node),
+            departure
+        }
+    ));
 }
 
 #[test]
@@ -103,7 +109,7 @@ fn removal_of_a_replica_starts_a_leader_epoch() {
     let image = reassigning(&[1, 2], &[1, 3], 1);
     let before = partition(&image).leader_epoch;
     let after = completed(image, 0, INCARNATION);
-    assert_eq!(after.replicas, [1, 3]);
+    assert_eq!(after.replicas, [NodeId(1), NodeId(3)]);
     assert!(after.leader_epoch > before);
 }
 
@@ -112,7 +118,7 @@ fn completion_keeps_the_redundancy() {
     let may_complete = |min_isr, isr: &[i32], in_sync: &[i32]| {
         let image = reassigning(&[1, 2, 3], &[1, 2, 4], min_isr);
         let reassignment = partition(&image).reassignment.as_ref().unwrap();
-        reassignment.is_satisfied(image.topic("t").unwrap(), isr, in_sync)
+        reassignment.is_satisfied(image.topic("t").unwrap(), &nodes(isr), &nodes(in_sync))
     };
     assert!(may_complete(3, &[1, 2, 3, 4], &[1, 2, 4]));
     assert!(!may_complete(1, &[1, 2, 3, 4], &[1, 4]));
@@ -125,18 +131,30 @@ fn completion_keeps_the_redundancy() {
 fn only_an_empty_node_is_removed_and_its_id_is_retired() {
     let mut image = image_with(vec![vec![1, 2]], 1);
     start_removal(&mut image, 2);
-    assert!(!operate(&mut image, Operation::RemoveNode { node: 2 }));
+    assert!(!operate(
+        &mut image,
+        Operation::RemoveNode { node: NodeId(2) }
+    ));
     let mut image = image_with(vec![vec![1, 2]], 1);
     start_removal(&mut image, 4);
-    assert!(operate(&mut image, Operation::RemoveNode { node: 4 }));
+    assert!(operate(
+        &mut image,
+        Operation::RemoveNode { node: NodeId(4) }
+    ));
     assert!(apply(&mut image, &registration(4, INCARNATION + 1)).is_err());
 }
 
 #[test]
 fn one_node_has_the_stop_permit() {
     let mut image = image_with(vec![vec![1, 2]], 1);
-    assert!(operate(&mut image, Operation::GrantStop { node: 1 }));
-    assert!(!operate(&mut image, Operation::GrantStop { node: 2 }));
+    assert!(operate(
+        &mut image,
+        Operation::GrantStop { node: NodeId(1) }
+    ));
+    assert!(!operate(
+        &mut image,
+        Operation::GrantStop { node: NodeId(2) }
+    ));
 }
 
 #[test]
@@ -153,9 +171,11 @@ fn recovery_skips_leader_epochs_and_producer_ids() {
 #[test]
 fn stop_needs_min_isr_unless_the_topic_can_never_be_safe() {
     let verdict = |replicas: &[i32], min_isr| {
-        stop_check::check(&image_with(vec![replicas.to_vec()], min_isr), 1, |node| {
-            node != 3
-        })
+        stop_check::check(
+            &image_with(vec![replicas.to_vec()], min_isr),
+            NodeId(1),
+            |node| node != NodeId(3),
+        )
     };
     assert!(verdict(&[1, 2, 3], 1).may_stop());
     assert!(!verdict(&[1, 2, 3], 2).may_stop());
@@ -171,8 +191,11 @@ fn stop_needs_min_isr_unless_the_topic_can_never_be_safe() {
 fn snapshot_keeps_reassignments_and_operations() {
     let mut image = reassigning(&[1, 2], &[3, 1], 1);
     start_removal(&mut image, 2);
-    assert!(operate(&mut image, Operation::GrantStop { node: 1 }));
-    let decoded = snapshot::decode(&snapshot::encode(&image), 1, Arc::default()).unwrap();
+    assert!(operate(
+        &mut image,
+        Operation::GrantStop { node: NodeId(1) }
+    ));
+    let decoded = snapshot::decode(&snapshot::encode(&image), NodeId(1), Arc::default()).unwrap();
     assert_eq!(partition(&decoded), partition(&image));
     assert_eq!(
         (&decoded.operations, decoded.summary()),

@@ -26,7 +26,7 @@ fn image(isr: &[i32], fenced: &[i32]) -> Image {
         });
         let (host, port, rack) = ("h".to_string(), 1, None);
         let register = Command::RegisterNode {
-            id,
+            id: NodeId(id),
             host,
             port,
             rack,
@@ -37,7 +37,7 @@ fn image(isr: &[i32], fenced: &[i32]) -> Image {
     apply(&mut image, &create(1, "t", 1)).unwrap();
     let mut topic = Topic::clone(image.topic("t").unwrap());
     let meta = &mut topic.partitions[0];
-    (meta.leader, meta.replicas, meta.isr) = (-1, vec![1, 2, 3], isr.to_vec());
+    (meta.leader, meta.replicas, meta.isr) = (NodeId::NONE, nodes(&[1, 2, 3]), nodes(isr));
     image.put_topic(Arc::new(topic));
     image
 }
@@ -58,7 +58,7 @@ const EMPTY: LogEnd = LogEnd::EMPTY;
 
 fn winner(image: &Image, trigger: UncleanElectionTrigger, ends: &[LogEnd]) -> Option<i32> {
     let election = UncleanElection::begin(image, partition(), trigger).unwrap();
-    election.decide(ends).ok().map(|change| change.leader)
+    election.decide(ends).ok().map(|change| change.leader.0)
 }
 
 #[test]
@@ -125,15 +125,15 @@ fn partly_refilled_replica_waits_until_it_has_been_in_the_isr() {
     let trigger = UncleanElectionTrigger::Request;
     let mut image = image(&[3], &[2, 3]);
     let released = snapshot::encode(&image);
-    replica_history::record_emptied(&mut image, 1, |_| true);
+    replica_history::record_emptied(&mut image, NodeId(1), |_| true);
     assert_eq!(snapshot::encode(&image), released, "below level 5");
     image.feature_level = FeatureLevel::V5;
-    replica_history::record_emptied(&mut image, 1, |_| true);
-    let mut image = snapshot::decode(&snapshot::encode(&image), 1, Arc::default()).unwrap();
+    replica_history::record_emptied(&mut image, NodeId(1), |_| true);
+    let mut image = snapshot::decode(&snapshot::encode(&image), NodeId(1), Arc::default()).unwrap();
     assert_eq!(winner(&image, trigger, &[log(0, 10)]), None);
     for isr in [vec![1, 3], vec![3]] {
         let mut topic = Topic::clone(image.topic("t").unwrap());
-        topic.partitions[0].isr = isr;
+        topic.partitions[0].isr = nodes(&isr);
         image.put_topic(Arc::new(topic));
     }
     assert_eq!(winner(&image, trigger, &[log(0, 10)]), Some(1));

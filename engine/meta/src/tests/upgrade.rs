@@ -83,10 +83,10 @@ fn unknown_settings_survive_a_snapshot() {
     let set = given.map(|(name, value)| (name.to_string(), Some(value.to_string())));
     let edit = ConfigEdit::set(set);
     let command = Command::SetBrokerConfig {
-        node: Some(1),
+        node: Some(NodeId(1)),
         edit,
     };
     apply(&mut image, &command).unwrap();
-    assert_eq!(image.node_configs[&1].len(), 3);
+    assert_eq!(image.node_configs[&NodeId(1)].len(), 3);
     assert_eq!(round_trip(&image), image);
 }

@@ -11,10 +11,10 @@ use crate::peers::heartbeat::Heartbeat;
 use crate::peers::hello::{Hello, Purpose};
 use crate::peers::{self, DetachedConnection, PeerConnection, PeerError, PeerReader};
 use crate::shard::Shard;
-use millrace_base::node_id::NodeId;
 use millrace_meta::{ApplyError, Image, MetaHandle, QuorumMember, upgrade};
 use millrace_rt::{self as rt, Class, Listener, TcpStream};
 use millrace_types::limits::PENDING_HANDSHAKES_MAX;
+use millrace_types::node_id::NodeId;
 use std::io;
 use std::rc::Rc;
 use std::time::Duration;
@@ -201,7 +201,7 @@ impl Cluster {
         let mut pieces = Reassembler::default();
         let mut was_registered = false;
         while let Some(frame) = frame::read(&mut link.read).await? {
-            let is_registered = meta.image().incarnation(peer.node.0) == Some(peer.incarnation);
+            let is_registered = meta.image().incarnation(peer.node) == Some(peer.incarnation);
             if (was_registered && !is_registered)
                 || removal::rejection(&meta.image(), peer).is_some()
             {
@@ -286,13 +286,13 @@ fn serve_on_shard(shard: &Rc<Shard>, link: PeerConnection) {
 fn free_node_id(image: &Image, peer: &Hello) -> NodeId {
     // A node that was admitted but never served gets the same ID again.
     if let Some(own) = image.members.iter().find(|m| m.directory == peer.directory) {
-        return own.id();
+        return own.node;
     }
     // Founders that have not joined yet keep their IDs.
     let founders = image.founders as i32;
-    let removed = image.operations.removed.last().copied().unwrap_or(0);
+    let removed = image.operations.removed.last().map_or(0, |node| node.0);
     let last = image.members.last();
-    NodeId(last.map_or(0, |last| last.node.max(founders).max(removed) + 1))
+    NodeId(last.map_or(0, |last| last.node.0.max(founders).max(removed) + 1))
 }
 
 /// Rejects a member that connects with another data directory than the registered one.
@@ -338,7 +338,7 @@ fn check_release(meta: &MetaHandle, peer: &Hello) -> Result<(), Declined> {
 
 /// Checks that the other node's release supports the cluster's feature level.
 fn check_level(meta: &MetaHandle, peer: &Hello) -> Result<(), ApplyError> {
-    upgrade::check_supported(&meta.image(), peer.node.0, peer.feature_level_max)
+    upgrade::check_supported(&meta.image(), peer.node, peer.feature_level_max)
 }
 
 /// The reason to reject a node's handshake; `None` to accept it.
@@ -358,6 +358,6 @@ fn rejection_reason(local: &Hello, members: &[QuorumMember], peer: &Hello) -> Op
     if !peer.purpose.requires_membership() || members.is_empty() {
         return None;
     }
-    let is_known = members.iter().any(|member| member.id() == peer.node);
+    let is_known = members.iter().any(|member| member.node == peer.node);
     (!is_known).then(|| format!("node {} is not in this cluster", peer.node))
 }

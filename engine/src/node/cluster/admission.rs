@@ -62,7 +62,7 @@ impl Cluster {
         joining: &JoinRequest,
     ) -> Result<Vec<u8>, MetaError> {
         let member = QuorumMember {
-            node: peer.node.0,
+            node: peer.node,
             raft: joining.raft,
             directory: peer.directory.clone(),
             address: joining.address.clone(),
@@ -105,15 +105,14 @@ impl Cluster {
         else {
             return Ok(());
         };
-        let is_live =
-            |node| node == image.local_node() || self.peers.live_incarnation(node).is_some();
+        let is_live = |node| node == image.node_id || self.peers.live_incarnation(node).is_some();
         if is_live(peer.node) {
             return Err(MetaError::Refused(ApplyError::NodeRuns(predecessor.node)));
         }
         // A proposal outlives its request. The predecessor could return and cast the vote that commits its own removal.
         let voters = image.members.iter().filter(|m| m.seat == QuorumRole::Voter);
-        let remaining = voters.clone().filter(|m| m.id() != peer.node);
-        let has_quorum = 2 * remaining.filter(|m| is_live(m.id())).count() > voters.count();
+        let remaining = voters.clone().filter(|m| m.node != peer.node);
+        let has_quorum = 2 * remaining.filter(|m| is_live(m.node)).count() > voters.count();
         if has_quorum {
             Ok(())
         } else {

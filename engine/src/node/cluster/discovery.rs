@@ -3,10 +3,10 @@
 use super::Cluster;
 use super::removal::predates_recovery;
 use crate::peers::hello::{ClusterView, Hello, Purpose};
-use millrace_base::node_id::NodeId;
 use millrace_meta::{Image, MetaHandle, RetentionDefaults};
 use millrace_rt::{self as rt, dns};
 use millrace_types::limits::HELLO_BYTES_MAX;
+use millrace_types::node_id::NodeId;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
@@ -48,7 +48,7 @@ impl Cluster {
     pub(super) fn contact_addresses(&self, image: &Image) -> Vec<String> {
         let others = image.other_members();
         let mut contacts = self.config.seeds.clone();
-        contacts.extend(others.map(|member| self.best_address(member.id(), &member.address)));
+        contacts.extend(others.map(|member| self.best_address(member.node, &member.address)));
         contacts.retain(|address| !dns::is_same(address, &self.config.address));
         contacts.sort();
         contacts.dedup();
@@ -75,7 +75,7 @@ impl Cluster {
     pub(super) fn learn_address(&self, image: &Image, peer: &Hello) -> bool {
         let Some(member) = image
             .other_members()
-            .find(|member| member.id() == peer.node)
+            .find(|member| member.node == peer.node)
         else {
             return false;
         };
@@ -87,7 +87,7 @@ impl Cluster {
             return false;
         }
         if let Some(address) = &peer.address {
-            let has_moved = self.best_address(member.id(), &member.address) != *address;
+            let has_moved = self.best_address(member.node, &member.address) != *address;
             self.addresses.announce(peer.node, &peer.directory, address);
             self.reconnect_if_outdated(peer, has_moved);
         }
@@ -102,13 +102,13 @@ impl Cluster {
             let address = if member.node == image.node_id {
                 self.config.address.clone()
             } else {
-                self.best_address(member.id(), &member.address)
+                self.best_address(member.node, &member.address)
             };
             bytes += address.len() + ADDRESS_OVERHEAD_BYTES;
             if bytes > ADDRESSES_BYTES_MAX {
                 break;
             }
-            addresses.insert(member.id(), address);
+            addresses.insert(member.node, address);
         }
         let is_behind = peer.metadata.is_some_and(|at| at.version <= image.version);
         let member = image.member(peer.node);
@@ -121,9 +121,8 @@ impl Cluster {
             removed: image
                 .operations
                 .removed
-                .range(..=peer.seeds.len() as i32)
+                .range(..=NodeId(peer.seeds.len() as i32))
                 .copied()
-                .map(NodeId)
                 .collect(),
             addresses,
         }
@@ -133,12 +132,12 @@ impl Cluster {
 /// The member with this data directory, or else all whose peer or client address is among the node's names.
 fn matching_members(image: &Image, peer: &Hello) -> Vec<NodeId> {
     if let Some(own) = image.members.iter().find(|m| m.directory == peer.directory) {
-        return vec![own.id()];
+        return vec![own.node];
     }
     let is_named = |address: &str| peer.names.iter().any(|name| dns::is_same(name, address));
     let matching = image.members.iter().filter(|member| {
         let broker = image.broker(member.node);
         is_named(&member.address) || broker.is_some_and(|b| is_named(&dns::join(&b.host, b.port)))
     });
-    matching.map(|member| member.id()).collect()
+    matching.map(|member| member.node).collect()
 }

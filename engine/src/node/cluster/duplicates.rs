@@ -83,7 +83,7 @@ async fn first_view(dialer: &Dialer, addresses: &[String]) -> Option<ClusterView
 
 /// Whether a later startup of the same node has registered since this one did. Decidable from feature level 1 on.
 pub(super) fn is_superseded(image: &Image, them: &Hello) -> bool {
-    let peer = image.broker(them.node.0).and_then(|b| b.peer.as_ref());
+    let peer = image.broker(them.node).and_then(|b| b.peer.as_ref());
     let later = peer.filter(|peer| peer.incarnation != them.incarnation);
     let versions = later
         .and_then(|peer| peer.metadata_version)

@@ -1,10 +1,10 @@
 //! Sends the controller's planned leader changes to the leaders, without delaying its failovers.
 
 use crate::shard::Shard;
-use millrace_base::node_id::NodeId;
 use millrace_meta::PartitionChange;
 use millrace_rt::{self as rt, Class};
 use millrace_types::PartitionId;
+use millrace_types::node_id::NodeId;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -16,7 +16,7 @@ pub(super) struct HandoverQueue(RefCell<BTreeMap<NodeId, BTreeMap<PartitionId, P
 impl HandoverQueue {
     pub fn add(self: &Rc<Self>, shard: &Rc<Shard>, change: PartitionChange) {
         let id = PartitionId::new(change.topic, change.index);
-        let Some(leader) = shard.image().partition(id).map(|meta| NodeId(meta.leader)) else {
+        let Some(leader) = shard.image().partition(id).map(|meta| meta.leader) else {
             return;
         };
         let has_task = self.0.borrow().contains_key(&leader);

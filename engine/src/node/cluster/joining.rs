@@ -10,10 +10,10 @@ use crate::peers::frame::{self, Frame, FrameKind, Reassembler};
 use crate::peers::hello::{Hello, JoinRequest, Purpose};
 use crate::peers::{Dialer, PeerConnection, PeerError};
 use crate::shard::config::EngineConfig;
-use millrace_base::node_id::NodeId;
 use millrace_meta::voters::{new_raft_id, raft_id};
 use millrace_meta::{FeatureLevel, InitialMetadata, QuorumRole, new_cluster_id};
 use millrace_rt as rt;
+use millrace_types::node_id::NodeId;
 use std::collections::BTreeSet;
 use std::time::Duration;
 

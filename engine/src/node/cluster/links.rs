@@ -11,9 +11,9 @@ use crate::peers::{self, PeerConnection, PeerError};
 use crate::services::partitions::DiskSpaceBoard;
 use crate::shard::peer_board::PeerBoard;
 use futures_lite::future::or;
-use millrace_base::node_id::NodeId;
 use millrace_meta::{Image, MetaHandle, RaftTransport};
 use millrace_rt::{self as rt, Class, Mono, Notify};
+use millrace_types::node_id::NodeId;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 use std::future::Future;
@@ -94,18 +94,18 @@ impl Cluster {
             if image.is_removed(node_id) {
                 self.on_removed();
             }
-            for member in image.members.iter().filter(|member| member.id() != node_id) {
+            for member in image.members.iter().filter(|member| member.node != node_id) {
                 let before = previous.binary_search_by_key(&member.node, |m| m.node);
                 if before.is_ok_and(|at| previous[at].directory != member.directory) {
                     self.addresses
-                        .on_directory_change(member.id(), &member.directory);
+                        .on_directory_change(member.node, &member.directory);
                 }
                 let mut links = self.links.borrow_mut();
-                links.entry(member.id()).or_insert_with(|| {
+                links.entry(member.node).or_insert_with(|| {
                     let outbox = Rc::new(Outbox::default());
                     let connection =
                         self.clone()
-                            .run_connection(member.id(), outbox.clone(), handle.clone());
+                            .run_connection(member.node, outbox.clone(), handle.clone());
                     rt::spawn(Class::Replication, connection);
                     outbox
                 });
@@ -126,13 +126,13 @@ impl Cluster {
                 .get(&node)
                 .is_some_and(|l| l.connected_to.get().is_none())
         };
-        let members = image.members.iter().filter(|member| is_down(member.id()));
+        let members = image.members.iter().filter(|member| is_down(member.node));
         members
             .map(|m| {
                 format!(
                     "node {} at {}",
                     m.node,
-                    self.best_address(m.id(), &m.address)
+                    self.best_address(m.node, &m.address)
                 )
             })
             .collect()

@@ -196,7 +196,7 @@ impl Cluster {
         self.hello.borrow_mut().cluster = Some(meta.image().cluster_id.clone());
         if meta.image().is_removed(node) {
             return Err(StartError::Refused(
-                meta::ApplyError::NodeRemoved(node.0).to_string(),
+                meta::ApplyError::NodeRemoved(node).to_string(),
             ));
         }
         self.check_peer_port(meta.image().feature_level)?;
@@ -246,7 +246,7 @@ impl Cluster {
     fn member(&self, raft: u64) -> QuorumMember {
         let local = self.hello.borrow();
         QuorumMember {
-            node: local.node.0,
+            node: local.node,
             raft,
             directory: local.directory.clone(),
             address: self.config.address.clone(),
@@ -593,7 +593,7 @@ mod tests {
             .await
             .unwrap();
         let node = NodeInfo {
-            id: config.node_id.0,
+            id: config.node_id,
             host: "host".to_string(),
             port: 9092,
             rack: None,

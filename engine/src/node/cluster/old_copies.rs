@@ -11,9 +11,9 @@
 
 use super::Cluster;
 use crate::peers::hello::Hello;
-use millrace_base::node_id::NodeId;
 use millrace_meta::{Image, MetaError, MetaHandle, QuorumRole, Staleness, schema_ids};
 use millrace_rt::{self as rt, Mono};
+use millrace_types::node_id::NodeId;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -139,7 +139,7 @@ impl Cluster {
             let members = image.other_members();
             members
                 .filter(|m| m.seat != QuorumRole::Invited)
-                .map(|m| m.id())
+                .map(|m| m.node)
         };
         if others()
             .filter_map(|node| files.get(&node))
@@ -153,7 +153,7 @@ impl Cluster {
                 .is_some_and(|file| file.old_since.is_some())
         };
         let voters = || image.members.iter().filter(|m| m.seat == QuorumRole::Voter);
-        let may_form_quorum = 2 * voters().filter(|m| !is_old(m.id())).count() > voters().count();
+        let may_form_quorum = 2 * voters().filter(|m| !is_old(m.node)).count() > voters().count();
         let is_restored = !may_form_quorum || others().all(is_old);
         waited >= QUORUM_WAIT || (is_restored && others().all(|node| files.contains_key(&node)))
     }
@@ -173,7 +173,7 @@ impl Cluster {
         let predates_restore = restored_at.is_some_and(|at| last < at && at <= image.version);
         // Snapshots of running nodes are not recognized as old copies.
         let trails_observer =
-            last < image.version && is_voter(peer.node) && !is_voter(image.local_node());
+            last < image.version && is_voter(peer.node) && !is_voter(image.node_id);
         meta.leader().is_none() && (predates_restore || trails_observer)
     }
 }

@@ -67,7 +67,7 @@ impl Cluster {
 
     async fn has_authorizing_member(&self, image: &Image) -> bool {
         let members = image.other_members().filter(|m| image.is_alive(m.node));
-        let addresses = Vec::from_iter(members.map(|m| self.best_address(m.id(), &m.address)));
+        let addresses = Vec::from_iter(members.map(|m| self.best_address(m.node, &m.address)));
         let responses = self.dialer().probe_all(&addresses).await;
         let mut peers = responses.iter().flatten();
         peers.any(|peer| peer.access.authorizer == Some(true))
@@ -126,7 +126,7 @@ impl Cluster {
         }
         let dialer = self.dialer();
         for member in image.other_members() {
-            let link = dialer.connect_to_node(member.id(), &member.address, Purpose::Greeting);
+            let link = dialer.connect_to_node(member.node, &member.address, Purpose::Greeting);
             let link = link.await;
             if !link.is_ok_and(|link| link.peer.access.has_certificate) {
                 return false;

@@ -4,14 +4,14 @@ use super::Cluster;
 use crate::node::stop::begin_stop;
 use crate::peers::frame::FrameKind;
 use crate::peers::hello::Hello;
-use millrace_base::node_id::NodeId;
 use millrace_meta::{ApplyError, Image};
+use millrace_types::node_id::NodeId;
 
 impl Cluster {
     /// Stops serving, because this node's metadata no longer follows the cluster's. The process keeps running, so that no supervisor
     /// restarts it.
     pub(super) fn on_removed(&self) {
-        let why = ApplyError::NodeRemoved(self.hello.borrow().node.0).to_string();
+        let why = ApplyError::NodeRemoved(self.hello.borrow().node).to_string();
         // Startup reports the error itself.
         if self.replaced_error.replace(Some(why.clone())).is_some() || !self.is_registered.get() {
             return;
@@ -54,7 +54,7 @@ pub(super) fn rejection(image: &Image, peer: &Hello) -> Option<(FrameKind, Strin
     differs.then(|| {
         (
             FrameKind::Rejection,
-            recovered_twice(image.local_node(), peer.node),
+            recovered_twice(image.node_id, peer.node),
         )
     })
 }
@@ -90,7 +90,7 @@ mod tests {
     #[test]
     fn node_of_another_recovery_is_rejected() {
         const OURS: u64 = 1 << 32 | 7;
-        let mut image = Image::new("cluster".to_string(), 1, Arc::default()).unwrap();
+        let mut image = Image::new("cluster".to_string(), NodeId(1), Arc::default()).unwrap();
         Arc::make_mut(&mut image.operations).recovery = Some(QuorumRecovery {
             id: OURS,
             awaited: [].into(),

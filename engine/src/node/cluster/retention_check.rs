@@ -85,7 +85,7 @@ impl Cluster {
                 .other_members()
                 .filter(|m| image.is_alive(m.node) && !image.operations.is_departing(m.node));
             let addresses: Vec<String> = members
-                .map(|m| self.best_address(m.id(), &m.address))
+                .map(|m| self.best_address(m.node, &m.address))
                 .collect();
             let responses = self.dialer().probe_all(&addresses).await;
             // A member has a view only once it has opened its metadata.

@@ -38,6 +38,7 @@ use millrace_storage::journal::entry::JournalId;
 use millrace_storage::log::moves::resolve_interrupted_moves;
 use millrace_storage::manifest::{JournalRef, Manifest};
 use millrace_types::limits::TXN_ABORTED_PER_PARTITION_MAX;
+use millrace_types::node_id::NodeId;
 use millrace_types::owner;
 use millrace_types::{JournalSequence, LeaderEpoch, Offset, PartitionId};
 use plan::{AdoptionPlan, PlannedTopic};
@@ -61,7 +62,7 @@ pub struct Options {
     pub data_dir: PathBuf,
     /// The node's other data directories. If empty, they are at the paths in the manifest.
     pub more_data_dirs: Vec<PathBuf>,
-    pub node_id: i32,
+    pub node_id: NodeId,
     /// Topics to leave out.
     pub skip: Vec<String>,
     /// Adopt even if topics, partitions or records are or may be missing. [`Report::skipped`] names them.
@@ -531,7 +532,7 @@ fn state(id: PartitionId, partition: &PlannedPartition) -> PartitionState {
 }
 
 /// This node's registration until it starts and registers its address.
-fn node_info(id: i32) -> NodeInfo {
+fn node_info(id: NodeId) -> NodeInfo {
     NodeInfo {
         id,
         host: "127.0.0.1".to_string(),
@@ -541,7 +542,7 @@ fn node_info(id: i32) -> NodeInfo {
     }
 }
 
-fn register(node: i32) -> Command {
+fn register(node: NodeId) -> Command {
     let NodeInfo {
         id,
         host,

@@ -18,6 +18,7 @@ use millrace_records::BatchHeader;
 use millrace_records::key_values::{self, KeyValue};
 use millrace_rt::{self as rt, Class, Mono, Notify};
 use millrace_storage::requests::Acks;
+use millrace_types::node_id::NodeId;
 use millrace_types::{JournalSequence, LeaderEpoch, Offset, PartitionId, Producer};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -435,7 +436,9 @@ impl Coordinators {
         let topic = image.topic_by_id(id.topic);
         let leader = topic.map(|topic| topic.partitions[id.index as usize].leader);
         match leader {
-            Some(node) if node >= 0 && node != image.node_id => GroupError::NotCoordinator,
+            Some(node) if node != NodeId::NONE && node != image.node_id => {
+                GroupError::NotCoordinator
+            }
             _ => GroupError::NotAvailable,
         }
     }

@@ -3,7 +3,6 @@
 use super::peer_log::PeerLog;
 use crate::replica::Replica;
 use crate::shard::Shard;
-use millrace_base::node_id::NodeId;
 use millrace_plumbing::backoff::Backoff;
 use millrace_rt::{self as rt, Class, Semaphore};
 use millrace_storage::log::PartitionLog;
@@ -11,6 +10,7 @@ use millrace_storage::log::corruption::RepairStatus;
 use millrace_storage::log::patch::repair_segment;
 use millrace_storage::log::reindex::rebuild_index;
 use millrace_storage::log::repair_markers::{self, Marker};
+use millrace_types::node_id::NodeId;
 use millrace_types::{Offset, PartitionId};
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -114,7 +114,6 @@ fn source_nodes(shard: &Shard, replica: &Replica) -> Vec<NodeId> {
     let nodes = image.brokers.iter().map(|broker| broker.id);
     let mut nodes: Vec<NodeId> = nodes
         .filter(|node| *node != image.node_id && image.is_alive(*node))
-        .map(NodeId)
         .collect();
     nodes.sort_by_key(|node| {
         !replica

@@ -5,11 +5,11 @@
 
 use super::Elections;
 use super::log_ends::LogEndsRequest;
-use millrace_base::node_id::NodeId;
 use millrace_meta::PartitionChange;
 use millrace_meta::controller::Alternatives;
 use millrace_rt as rt;
 use millrace_types::PartitionId;
+use millrace_types::node_id::NodeId;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -27,11 +27,7 @@ impl Elections {
         let mut by_node: BTreeMap<NodeId, Vec<PartitionId>> = BTreeMap::new();
         for change in changes.iter() {
             if let Some(others) = alternatives.get(&id_of(change)) {
-                for node in others
-                    .iter()
-                    .map(|(node, _)| *node)
-                    .chain([NodeId(change.leader)])
-                {
+                for node in others.iter().map(|(node, _)| *node).chain([change.leader]) {
                     by_node.entry(node).or_default().push(id_of(change));
                 }
             }
@@ -54,14 +50,12 @@ impl Elections {
                 continue;
             };
             for &(node, incarnation) in alternatives.get(&id).into_iter().flatten() {
-                let both = ends
-                    .get(&(id, node))
-                    .zip(ends.get(&(id, NodeId(change.leader))));
+                let both = ends.get(&(id, node)).zip(ends.get(&(id, change.leader)));
                 if both.is_some_and(|(other, elected)| other > elected) {
-                    change.leader = node.0;
+                    change.leader = node;
                     // This node may have to verify its log against the failed members. The next scan removes them otherwise.
                     change.isr.clone_from(&meta.isr);
-                    change.judged = vec![(node.0, incarnation)];
+                    change.judged = vec![(node, incarnation)];
                 }
             }
         }

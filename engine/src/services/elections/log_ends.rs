@@ -2,11 +2,11 @@
 
 use crate::services::remote::Rpc;
 use crate::shard::Shard;
-use millrace_base::node_id::NodeId;
 use millrace_meta::controller::SESSION_MS;
 use millrace_meta::unclean_election::{LogEnd, UncleanElection};
 use millrace_rt as rt;
 use millrace_types::PartitionId;
+use millrace_types::node_id::NodeId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -78,10 +78,7 @@ impl LogEnds {
         let mut by_node: BTreeMap<NodeId, Vec<PartitionId>> = BTreeMap::new();
         for election in elections {
             for (node, _) in &election.candidates {
-                by_node
-                    .entry(NodeId(*node))
-                    .or_default()
-                    .push(election.partition);
+                by_node.entry(*node).or_default().push(election.partition);
             }
         }
         let remote = shard.remote();
@@ -101,7 +98,7 @@ impl LogEnds {
 
     /// The log end of each candidate, or `None` if any of them has not responded.
     pub fn of(&self, election: &UncleanElection) -> Option<Vec<LogEnd>> {
-        let end = |node| self.0.get(&(NodeId(node), election.partition)).copied();
+        let end = |node| self.0.get(&(node, election.partition)).copied();
         election
             .candidates
             .iter()

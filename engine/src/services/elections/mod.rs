@@ -191,7 +191,7 @@ impl Elections {
             let nodes = election.candidates.iter().map(|(node, _)| node);
             tracing::info!(
                 partition = %self.name(partition),
-                leader = change.leader,
+                leader = change.leader.0,
                 ?trigger,
                 log_ends = ?nodes.zip(&ends).collect::<Vec<_>>(),
                 "proposing an unclean leader election"

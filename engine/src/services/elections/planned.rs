@@ -4,9 +4,9 @@ use super::{BATCH_PARTITIONS_MAX, Elections};
 use crate::services::remote::Rpc;
 use crate::services::replication::handover::{HANDOVER_TIMEOUT, Handover, hand_over};
 use crate::shard::Shard;
-use millrace_base::node_id::NodeId;
 use millrace_meta::{Command, MetaError, PartitionChange, limits};
 use millrace_rt as rt;
+use millrace_types::node_id::NodeId;
 use millrace_types::{LeaderEpoch, PartitionId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -55,7 +55,7 @@ impl Elections {
             let meta = image.partition(PartitionId::new(change.topic, change.index));
             if let Some(meta) = meta.filter(|meta| meta.version == change.version) {
                 by_leader
-                    .entry(NodeId(meta.leader))
+                    .entry(meta.leader)
                     .or_default()
                     .push((meta.leader_epoch, change));
             }
@@ -82,11 +82,11 @@ impl Elections {
         leader: NodeId,
         changes: &[(LeaderEpoch, PartitionChange)],
     ) -> Result<(), MetaError> {
-        if leader.0 >= 0 && self.shard.image().is_alive(leader.0) {
+        if leader != NodeId::NONE && self.shard.image().is_alive(leader) {
             let handovers = changes.iter().map(|(epoch, change)| Handover {
                 partition: PartitionId::new(change.topic, change.index),
                 epoch: *epoch,
-                successor: NodeId(change.leader),
+                successor: change.leader,
             });
             let (remote, handovers) = (self.shard.remote(), handovers.collect());
             let request = HandoverRequest { handovers };

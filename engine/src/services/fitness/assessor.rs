@@ -10,10 +10,10 @@ use super::window::{Load, Streak};
 use crate::shard::fitness_board::{
     Assessment, NodeFault, PeerSample, PeerSamples, Redirect, ShardSample,
 };
-use millrace_base::node_id::NodeId;
 use millrace_meta::fitness::{ClusterFitness, DiskFault, FitnessReport};
 use millrace_meta::isr_policy::PAUSE_MAX_MS;
 use millrace_meta::unreplicated::Unreplicated;
+use millrace_types::node_id::NodeId;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 

@@ -2,8 +2,8 @@
 
 use super::ticks;
 use crate::shard::fitness_board::{PeerSample, PeerSamples};
-use millrace_base::node_id::NodeId;
 use millrace_meta::fitness::FitnessReport;
+use millrace_types::node_id::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A working link delivers several heartbeats in this time.

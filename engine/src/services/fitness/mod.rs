@@ -108,7 +108,7 @@ fn assess(shard: &Rc<Shard>, assessor: &mut Assessor) {
         is_report_only: image.broker_config.is_fitness_report_only,
         metadata_append: member.append_in_flight(),
         controller: member.leader(),
-        voters: voters.map(|voter| voter.id()).collect(),
+        voters: voters.map(|voter| voter.node).collect(),
     });
     let (previous, current) = (
         board.assessment().reported_faults(),

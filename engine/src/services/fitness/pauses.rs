@@ -3,9 +3,9 @@
 use super::TICK_MS;
 use super::links::LATE_TICKS;
 use crate::shard::fitness_board::PeerSamples;
-use millrace_base::node_id::NodeId;
 use millrace_meta::fitness::{ClusterFitness, DiskFault, FitnessReport};
 use millrace_meta::isr_policy::PAUSE_MAX_MS;
+use millrace_types::node_id::NodeId;
 use std::collections::BTreeMap;
 
 /// By sender and receiver, the consecutive ticks at which a link was broken.

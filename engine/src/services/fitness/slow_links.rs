@@ -7,8 +7,8 @@
 use super::links::{LATE_TICKS, reports};
 use super::window::{SLOW_MS, SUSPECT_TICKS, Window, is_busier};
 use crate::shard::fitness_board::{PeerSample, PeerSamples};
-use millrace_base::node_id::NodeId;
 use millrace_meta::fitness::OUTLIER_FACTOR;
+use millrace_types::node_id::NodeId;
 use std::collections::BTreeMap;
 
 /// The most bad ticks for one outage, however long. A single outage is no reason to expect another.

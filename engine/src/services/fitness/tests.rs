@@ -7,9 +7,9 @@ use super::slow_links::SlowLinkMonitor;
 use super::ticks;
 use super::window::Window;
 use crate::shard::fitness_board::{Assessment, PeerSample, ShardSample};
-use millrace_base::node_id::NodeId;
 use millrace_meta::fitness::{DiskFault, FitnessReport};
 use millrace_meta::unreplicated::Unreplicated;
+use millrace_types::node_id::NodeId;
 
 /// The fault after a minute in which a disk's flush latency cycles through `latencies_ms`, one for each tick.
 fn disk_fault(

@@ -151,7 +151,7 @@ impl MirrorController {
             .progress()
             .await
             .map(|progress| progress.leader);
-        if !leader.is_ok_and(|leader| leader == mirroring.shard.node_id().0) {
+        if !leader.is_ok_and(|leader| leader == mirroring.shard.node_id()) {
             if term.take().is_some() {
                 self.problems.take();
                 self.missing_since.take();

@@ -9,7 +9,6 @@ use crate::mirror::source::{LogBound, ResourceError, SourceError, SourceMetadata
 use crate::mirror::status::CreationReport;
 use crate::services::remote::Rpc;
 use crate::shard::Shard;
-use millrace_base::node_id::NodeId;
 use millrace_meta::internal_topics::SCHEMAS_TOPIC;
 use millrace_meta::mirrors::settings::is_local;
 use millrace_meta::mirrors::{MirrorChange, MirrorSpec};
@@ -211,7 +210,7 @@ async fn check_nodes(
     let calls = image
         .brokers
         .iter()
-        .map(|node| remote.call_node(NodeId(node.id), request.clone()));
+        .map(|node| remote.call_node(node.id, request.clone()));
     let (mut problems, mut silent) = (Findings::default(), Findings::default());
     for (node, response) in image.brokers.iter().zip(rt::join_all(calls).await) {
         let subject = format!("node {}", node.id);

@@ -4,9 +4,9 @@ use super::Mirroring;
 use crate::replica::Role;
 use crate::services::remote::Rpc;
 use crate::shard::Shard;
-use millrace_base::node_id::NodeId;
 use millrace_meta::mirrors::PartitionOrigin;
 use millrace_rt as rt;
+use millrace_types::node_id::NodeId;
 use millrace_types::{LeaderEpoch, Offset, PartitionId, TopicId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -145,13 +145,13 @@ pub(super) async fn read_within(
         .iter()
         .filter_map(|id| image.topic_by_id(*id))
         .flat_map(|topic| &topic.partitions);
-    let leaders: BTreeSet<i32> = partitions
+    let leaders: BTreeSet<NodeId> = partitions
         .map(|meta| meta.leader)
-        .filter(|node| *node >= 0)
+        .filter(|node| *node != NodeId::NONE)
         .collect();
     let calls = leaders.into_iter().map(|node| {
         remote.call_node_within(
-            NodeId(node),
+            node,
             ReadProgress {
                 topics: topics.to_vec(),
             },

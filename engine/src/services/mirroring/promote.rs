@@ -11,10 +11,10 @@ use crate::mirror::status::{PromotedPartition, PromotionReport};
 use crate::services::remote::Rpc;
 use crate::shard::Shard;
 use millrace_base::injected_bug::InjectedBug;
-use millrace_base::node_id::NodeId;
 use millrace_meta::mirrors::{MirrorChange, MirrorState, Promotion};
 use millrace_meta::{Image, Topic};
 use millrace_rt::{self as rt, Class, Mono};
+use millrace_types::node_id::NodeId;
 use millrace_types::{LeaderEpoch, Offset, PartitionId, TopicId};
 use serde::{Deserialize, Serialize};
 use std::cell::RefCell;
@@ -125,15 +125,15 @@ pub(super) async fn planned(
         .metadata()
         .progress()
         .await
-        .map_or(-1, |progress| progress.leader);
-    if leader < 0 {
+        .map_or(NodeId::NONE, |progress| progress.leader);
+    if leader == NodeId::NONE {
         return Ok(blocked(vec!["this cluster has no controller".into()]));
     }
     let response = mirroring
         .shard
         .remote()
         .call_node(
-            NodeId(leader),
+            leader,
             Promote {
                 mirror,
                 topics,

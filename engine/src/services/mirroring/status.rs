@@ -4,7 +4,6 @@ use super::{Findings, Mirroring};
 use crate::mirror::status::{MirrorStatus, MirroringStatus, TopicState, TopicStatus};
 use crate::services::remote::Rpc;
 use crate::shard::Shard;
-use millrace_base::node_id::NodeId;
 use millrace_meta::Image;
 use millrace_meta::mirrors::MirrorState;
 use millrace_rt as rt;
@@ -151,11 +150,11 @@ pub(super) async fn of_cluster(mirroring: Mirroring, timeout: Duration) -> Mirro
     let calls = image
         .brokers
         .iter()
-        .map(|node| remote.call_node_within(NodeId(node.id), ReadStatus {}, timeout));
+        .map(|node| remote.call_node_within(node.id, ReadStatus {}, timeout));
     for (node, response) in image.brokers.iter().zip(rt::join_all(calls).await) {
         match response {
             Ok(status) => cluster.merge(status),
-            Err(_logged) => cluster.unreachable_nodes.push(NodeId(node.id)),
+            Err(_logged) => cluster.unreachable_nodes.push(node.id),
         }
     }
     cluster

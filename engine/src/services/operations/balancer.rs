@@ -6,6 +6,7 @@ use millrace_meta::planner::{self, Plan, PlanInputs};
 use millrace_meta::{Command, Image, MetaError};
 use millrace_rt::{self as rt, Mono};
 use millrace_types::PartitionId;
+use millrace_types::node_id::NodeId;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,7 +22,7 @@ const REDIRECT_AFTER: Duration = Duration::from_secs(15);
 const PAUSE_FACTOR: u32 = 4;
 
 /// Whether a reassignment in progress removes a replica from `node`.
-fn has_outgoing(image: &Image, node: i32) -> bool {
+fn has_outgoing(image: &Image, node: NodeId) -> bool {
     let mut partitions = image
         .summary()
         .unsettled_topics()
@@ -33,8 +34,8 @@ impl Operations {
     pub(super) async fn run_balancer(self) {
         let mut inputs = PlanInputs::default();
         let (mut planned_version, mut refresh_at) = (0, rt::now());
-        let mut relieve_at: BTreeMap<i32, Mono> = BTreeMap::new();
-        let mut impaired_since: BTreeMap<i32, Mono> = BTreeMap::new();
+        let mut relieve_at: BTreeMap<NodeId, Mono> = BTreeMap::new();
+        let mut impaired_since: BTreeMap<NodeId, Mono> = BTreeMap::new();
         while !self.shard.stopping.get() {
             rt::sleep_until(rt::aligned_deadline(POLL_INTERVAL)).await;
             if !self.is_in_charge() {
@@ -53,9 +54,10 @@ impl Operations {
                     relieve_at.insert(*node, now + RELIEF_INTERVAL);
                 }
             }
-            let is_due = |node: &i32| relieve_at.get(node).is_none_or(|at| now >= *at);
+            let is_due = |node: &NodeId| relieve_at.get(node).is_none_or(|at| now >= *at);
             inputs.relieves = inputs.full.iter().copied().filter(is_due).collect();
-            let lacks_usage = |node: i32| image.is_alive(node) && !inputs.disks.contains_key(&node);
+            let lacks_usage =
+                |node: NodeId| image.is_alive(node) && !inputs.disks.contains_key(&node);
             let is_stale =
                 now >= refresh_at || image.brokers.iter().any(|broker| lacks_usage(broker.id));
             if !is_stale && image.version == planned_version {
@@ -72,7 +74,7 @@ impl Operations {
             }
             let (image, began) = (self.shard.image(), rt::now());
             planned_version = image.version;
-            let since = |node: &i32| (*node, impaired_since.get(node).copied().unwrap_or(began));
+            let since = |node: &NodeId| (*node, impaired_since.get(node).copied().unwrap_or(began));
             impaired_since = inputs.full.union(&inputs.unresponsive).map(since).collect();
             let stalled = impaired_since
                 .iter()

@@ -6,6 +6,7 @@ use millrace_meta::reassignment::ReassignmentRequest;
 use millrace_meta::stop_check::Names;
 use millrace_meta::{ApplyError, Command, Image, MetaError, PartitionMeta, machine};
 use millrace_types::PartitionId;
+use millrace_types::node_id::NodeId;
 
 /// The most partitions in one metadata command.
 const REQUESTS_MAX: usize = 10_000;
@@ -15,7 +16,7 @@ fn rejected<T>(why: String) -> Result<T, ApplyError> {
 }
 
 /// Checks that a departure can complete, before anything is reassigned.
-fn check(image: &Image, node: i32, departure: Departure) -> Result<ClusterResponse, ApplyError> {
+fn check(image: &Image, node: NodeId, departure: Departure) -> Result<ClusterResponse, ApplyError> {
     let operations = &image.operations;
     if let Some(removal) = operations
         .departures
@@ -51,7 +52,7 @@ fn check(image: &Image, node: i32, departure: Departure) -> Result<ClusterRespon
         }
         Some(_) | None => {}
     }
-    let stays = |id: &i32| *id != node && !operations.is_departing(*id);
+    let stays = |id: &NodeId| *id != node && !operations.is_departing(*id);
     let left = image
         .brokers
         .iter()
@@ -66,7 +67,7 @@ fn check(image: &Image, node: i32, departure: Departure) -> Result<ClusterRespon
             .map(PartitionMeta::target)
             .filter(|to| to.contains(&node));
         if let Some(factor) = affected
-            .map(<[i32]>::len)
+            .map(<[NodeId]>::len)
             .max()
             .filter(|factor| *factor > left)
         {
@@ -94,7 +95,7 @@ fn reassigning(image: &Image) -> impl Iterator<Item = (PartitionId, &PartitionMe
 impl Operations {
     pub(super) async fn depart(
         &self,
-        node: i32,
+        node: NodeId,
         departure: Departure,
     ) -> Result<ClusterResponse, MetaError> {
         let image = self.shard.image();
@@ -125,7 +126,7 @@ impl Operations {
         Ok(response)
     }
 
-    pub(super) async fn cancel_departure(&self, node: i32) -> Result<(), MetaError> {
+    pub(super) async fn cancel_departure(&self, node: NodeId) -> Result<(), MetaError> {
         let was_departing = self.shard.image().operations.is_departing(node);
         self.operate(Operation::SetDeparture {
             node,

@@ -4,11 +4,11 @@ use super::Operations;
 use crate::replica::Replica;
 use crate::services::remote::Rpc;
 use crate::shard::Shard;
-use millrace_base::node_id::NodeId;
 use millrace_meta::controller::SESSION_MS;
 use millrace_meta::planner::{DiskSpace, DiskUsage, PlanInputs};
 use millrace_rt as rt;
 use millrace_types::PartitionId;
+use millrace_types::node_id::NodeId;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -106,9 +106,9 @@ fn stall_of(replica: &Replica) -> Option<String> {
 
 /// The outcome of a request to every unfenced node.
 pub(super) struct Responses<T> {
-    pub by_node: BTreeMap<i32, T>,
+    pub by_node: BTreeMap<NodeId, T>,
     /// The nodes that did not respond in time, or could not handle the request.
-    pub unresponsive: BTreeSet<i32>,
+    pub unresponsive: BTreeSet<NodeId>,
 }
 
 impl Operations {
@@ -116,7 +116,7 @@ impl Operations {
         let (image, remote) = (self.shard.image(), &self.shard.remote());
         let nodes = image.brokers.iter().map(|broker| broker.id);
         let calls = nodes.filter(|node| image.is_alive(*node)).map(|node| {
-            let call = remote.call_node_within(NodeId(node), request(), REQUEST_TIMEOUT);
+            let call = remote.call_node_within(node, request(), REQUEST_TIMEOUT);
             async move { (node, call.await) }
         });
         let calls: Vec<_> = calls.collect();
@@ -146,7 +146,7 @@ impl Operations {
         let unfit = inputs
             .disks
             .keys()
-            .filter(|node| !assessment.cluster.is_node_fit(NodeId(**node)));
+            .filter(|node| !assessment.cluster.is_node_fit(**node));
         inputs.unresponsive.extend(unfit);
     }
 }

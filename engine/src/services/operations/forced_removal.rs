@@ -7,6 +7,7 @@ use millrace_meta::unclean_election::{
 };
 use millrace_meta::{ApplyError, Image, MetaError, PartitionMeta};
 use millrace_types::PartitionId;
+use millrace_types::node_id::NodeId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -19,7 +20,7 @@ const PARTITIONS_MAX: usize = 10_000;
 #[serde(deny_unknown_fields)]
 pub struct DataLossRequest {
     #[serde(rename = "list_data_loss")]
-    pub node: i32,
+    pub node: NodeId,
 }
 
 /// The records that a partition loses with the removal of dead nodes.
@@ -28,14 +29,14 @@ pub struct DataLoss {
     /// As `topic-index`.
     pub partition: String,
     /// The nodes whose replicas are discarded.
-    pub nodes: Vec<i32>,
+    pub nodes: Vec<NodeId>,
     /// The log end offset of the replica that leads instead.
     pub from_offset: i64,
 }
 
 impl fmt::Display for DataLoss {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let nodes: Vec<String> = self.nodes.iter().map(i32::to_string).collect();
+        let nodes: Vec<String> = self.nodes.iter().map(NodeId::to_string).collect();
         match &nodes[..] {
             [node] => write!(f, "the records that only node {node} has: ")?,
             nodes => write!(f, "the records that only nodes {} have: ", nodes.join(","))?,
@@ -50,7 +51,7 @@ impl fmt::Display for DataLoss {
 /// What accepting the loss of a node would do to each partition that depends on it.
 pub(super) type Forecast = BTreeMap<PartitionId, Result<DataLoss, AwaitedReplicas>>;
 
-fn elections_without(image: &Image, node: i32) -> Vec<UncleanElection> {
+fn elections_without(image: &Image, node: NodeId) -> Vec<UncleanElection> {
     if !is_gone(image, node) {
         return Vec::new();
     }
@@ -67,7 +68,7 @@ fn elections_without(image: &Image, node: i32) -> Vec<UncleanElection> {
 
 impl Operations {
     /// Omits the partitions that have no live replica yet, or one that does not respond.
-    pub(super) async fn forecast(&self, node: i32) -> Forecast {
+    pub(super) async fn forecast(&self, node: NodeId) -> Forecast {
         let image = self.shard.image();
         let mut forecast = Forecast::new();
         for elections in elections_without(&image, node).chunks(BATCH_PARTITIONS_MAX) {
@@ -111,7 +112,7 @@ impl Operations {
     }
 
     /// Returns the partitions that have had an unclean election.
-    pub(super) async fn accept_data_loss(&self, node: i32) -> Result<Vec<String>, MetaError> {
+    pub(super) async fn accept_data_loss(&self, node: NodeId) -> Result<Vec<String>, MetaError> {
         let before = self.shard.image();
         if !before.operations.is_leaving(node) {
             return Err(ApplyError::Operation(format!("Node {node} is not being removed.")).into());

@@ -4,6 +4,7 @@ use super::Operations;
 use millrace_meta::operations::{Operation, Outage, StopPermit};
 use millrace_meta::{Image, QuorumRole, stop_check};
 use millrace_rt::{self as rt, Mono};
+use millrace_types::node_id::NodeId;
 use std::time::Duration;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -24,7 +25,7 @@ enum Holder {
 /// Since when this controller has seen certain states. A new controller starts again, which can only delay its actions.
 #[derive(Default)]
 struct Observations {
-    fenced: std::collections::BTreeMap<i32, Mono>,
+    fenced: std::collections::BTreeMap<NodeId, Mono>,
     permit: Option<(StopPermit, Holder, Mono)>,
 }
 
@@ -57,7 +58,7 @@ impl Operations {
         let rebuild_after = Duration::from_millis(operations.balancer.rebuild_after_ms);
         seen.fenced
             .retain(|node, _| image.broker(*node).is_some() && !image.is_alive(*node));
-        let change = |node: i32| {
+        let change = |node: NodeId| {
             let recorded = operations.outages.get(&node);
             if image.is_alive(node) {
                 return recorded.map(|_| Operation::EndOutage { node });
@@ -109,7 +110,7 @@ impl Operations {
 
 /// The nodes that are being removed and have neither replicas nor a vote left.
 fn removals(image: &Image) -> Vec<Operation> {
-    let is_voter = |node: i32| {
+    let is_voter = |node: NodeId| {
         image
             .members
             .iter()
@@ -125,10 +126,12 @@ fn removals(image: &Image) -> Vec<Operation> {
 
 fn log(operation: &Operation) {
     match operation {
-        Operation::RemoveNode { node } => tracing::info!(node, "removed a node from the cluster"),
+        Operation::RemoveNode { node } => {
+            tracing::info!(node = node.0, "removed a node from the cluster")
+        }
         Operation::SetOutage { node, outage } if outage.is_lost => {
             tracing::warn!(
-                node,
+                node = node.0,
                 "a node has been offline for too long and counts as lost; see `millrace cluster moves`"
             );
         }

@@ -2,6 +2,7 @@
 
 use millrace_meta::operations::{BalancerSettings, Departure};
 use millrace_meta::stop_check::StopVerdict;
+use millrace_types::node_id::NodeId;
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -10,16 +11,16 @@ pub enum ClusterRequest {
     Progress,
     /// Drains, removes or replaces a node.
     Depart {
-        node: i32,
+        node: NodeId,
         departure: Departure,
     },
     /// What has been reassigned stays so until the rebalance that follows.
     CancelDeparture {
-        node: i32,
+        node: NodeId,
     },
     /// Elects other leaders for the partitions whose only in-sync replica is on this offline node, which is being removed.
     AcceptDataLoss {
-        node: i32,
+        node: NodeId,
     },
     /// Cancels all reassignments, and the rebalance that is due.
     CancelReassignments,
@@ -28,7 +29,7 @@ pub enum ClusterRequest {
     /// Deletes the spares that are kept because they have records which their leader lacks.
     DeleteSpares,
     MayStop {
-        node: i32,
+        node: NodeId,
         takes_permit: bool,
     },
     /// After a quorum recovery, elects leaders without the nodes that are still missing.
@@ -57,7 +58,7 @@ pub enum ClusterResponse {
     /// The partitions that lose records, each as `topic-index`. At most 10,000: the request has to be repeated for more.
     UncleanElections(Vec<String>),
     /// The request has taken effect on all unfenced nodes but these.
-    Unresponsive(Vec<i32>),
+    Unresponsive(Vec<NodeId>),
     /// The departure has started, and lowers the replication factor of the topics that the text lists.
     FewerReplicas(String),
 }
@@ -70,18 +71,18 @@ pub struct ClusterProgress {
     pub reassignments: Vec<ReassignmentProgress>,
     pub reassignment_count: usize,
     pub departures: Vec<DepartureProgress>,
-    pub removed_nodes: Vec<i32>,
+    pub removed_nodes: Vec<NodeId>,
     pub is_rebalancing: bool,
     /// Offline nodes that the rebalance waits for.
-    pub rebalance_awaits: Vec<i32>,
+    pub rebalance_awaits: Vec<NodeId>,
     /// Nodes that a quorum recovery waits for.
-    pub recovery_awaits: Vec<i32>,
+    pub recovery_awaits: Vec<NodeId>,
     pub balancer: BalancerSettings,
     pub kept_spares: Vec<KeptSpare>,
     /// Unfenced nodes that did not report their replica sizes and spares.
-    pub unresponsive: Vec<i32>,
+    pub unresponsive: Vec<NodeId>,
     /// Nodes that lack the disk space for their share of the replicas.
-    pub without_room: Vec<i32>,
+    pub without_room: Vec<NodeId>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -89,8 +90,8 @@ pub struct ClusterProgress {
 pub struct ReassignmentProgress {
     pub topic: String,
     pub partition: i32,
-    pub from: Vec<i32>,
-    pub to: Vec<i32>,
+    pub from: Vec<NodeId>,
+    pub to: Vec<NodeId>,
     /// Summed over the new replicas.
     pub bytes_left: u64,
     /// Why the reassignment makes no progress.
@@ -99,7 +100,7 @@ pub struct ReassignmentProgress {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DepartureProgress {
-    pub node: i32,
+    pub node: NodeId,
     pub departure: Departure,
     pub replicas_left: usize,
     pub bytes_left: u64,
@@ -120,7 +121,7 @@ pub struct Stalled {
 /// A removed replica that is not deleted, because the partition's leader lacks records of it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeptSpare {
-    pub node: i32,
+    pub node: NodeId,
     /// As `topic-index`.
     pub partition: String,
 }

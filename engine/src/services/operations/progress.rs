@@ -8,13 +8,13 @@ use super::messages::{
 };
 use crate::services::remote::Rpc;
 use crate::shard::Shard;
-use millrace_base::node_id::NodeId;
 use millrace_meta::fitness::ClusterFitness;
 use millrace_meta::operations::Departure;
 use millrace_meta::planner::{Obstacle, PlanInputs, nodes_without_room};
 use millrace_meta::unclean_election::awaited_by_recovery;
 use millrace_meta::{Image, PartitionMeta, QuorumRole, Topic};
 use millrace_types::PartitionId;
+use millrace_types::node_id::NodeId;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -56,11 +56,11 @@ impl Rpc for SparesRequest {
 /// What is known about the nodes beyond the metadata.
 struct Survey<'a> {
     image: &'a Image,
-    sizes: BTreeMap<(i32, PartitionId), u64>,
-    stalls: BTreeMap<(i32, PartitionId), &'a String>,
+    sizes: BTreeMap<(NodeId, PartitionId), u64>,
+    stalls: BTreeMap<(NodeId, PartitionId), &'a String>,
     inputs: &'a PlanInputs,
     fitness: &'a ClusterFitness,
-    recovery_awaits: Vec<i32>,
+    recovery_awaits: Vec<NodeId>,
 }
 
 impl<'a> Survey<'a> {
@@ -84,7 +84,7 @@ impl<'a> Survey<'a> {
         }
     }
 
-    fn size(&self, node: i32, id: PartitionId) -> u64 {
+    fn size(&self, node: NodeId, id: PartitionId) -> u64 {
         self.sizes.get(&(node, id)).copied().unwrap_or(0)
     }
 
@@ -102,17 +102,17 @@ impl<'a> Survey<'a> {
 
     /// Why a partition's reassignment cannot go on.
     fn waiting(&self, topic: &Topic, id: PartitionId, partition: &PartitionMeta) -> Option<String> {
-        let is_offline = |node: &i32| !self.image.is_alive(*node);
+        let is_offline = |node: &NodeId| !self.image.is_alive(*node);
         let awaited = partition
             .replicas
             .iter()
             .find(|node| self.recovery_awaits.contains(node));
-        if let Some(node) = awaited.filter(|_| partition.leader < 0) {
+        if let Some(node) = awaited.filter(|_| partition.leader == NodeId::NONE) {
             return Some(format!(
                 "the quorum recovery waits for node {node}: start that node, or run `millrace cluster recover --stop-waiting`"
             ));
         }
-        if partition.leader < 0 || is_offline(&partition.leader) {
+        if partition.leader == NodeId::NONE || is_offline(&partition.leader) {
             return Some(match partition.isr[..] {
                 [only] => format!(
                     "its only in-sync replica is on node {only}, which is offline: start that node. If it is gone for good, `cluster remove {only} --accept-data-loss` discards the records"
@@ -167,12 +167,12 @@ impl<'a> Survey<'a> {
         required: usize,
     ) -> Option<String> {
         let (targets, leader) = (partition.target(), partition.leader);
-        let fault = |node: i32| {
-            let own = self.fitness.fault(NodeId(node), id);
-            own.max(self.fitness.link_fault(NodeId(node), NodeId(leader)))
+        let fault = |node: NodeId| {
+            let own = self.fitness.fault(node, id);
+            own.max(self.fitness.link_fault(node, leader))
         };
-        let is_excluded = |node: &i32| fault(*node).is_some() && !partition.isr.contains(node);
-        let is_available = |node: &&i32| self.image.is_alive(**node) && !is_excluded(node);
+        let is_excluded = |node: &NodeId| fault(*node).is_some() && !partition.isr.contains(node);
+        let is_available = |node: &&NodeId| self.image.is_alive(**node) && !is_excluded(node);
         let is_short = targets.iter().filter(is_available).count() < required;
         let lacks_leader =
             !targets.contains(&leader) && targets.iter().all(|node| fault(*node).is_some());
@@ -187,9 +187,9 @@ impl<'a> Survey<'a> {
 
     fn departure(
         &self,
-        node: i32,
+        node: NodeId,
         departure: Departure,
-        obstacles: &BTreeMap<(PartitionId, i32), Obstacle>,
+        obstacles: &BTreeMap<(PartitionId, NodeId), Obstacle>,
         forecast: &Forecast,
     ) -> DepartureProgress {
         let image = self.image;
@@ -232,7 +232,7 @@ impl<'a> Survey<'a> {
                 }
             }
         }
-        let is_offline = |id: &i32| *id != node && !image.is_alive(*id);
+        let is_offline = |id: &NodeId| *id != node && !image.is_alive(*id);
         let offline = image
             .members
             .iter()
@@ -261,10 +261,10 @@ impl DepartureProgress {
 
 impl Operations {
     /// Also returns the nodes that did not respond.
-    pub(super) async fn collect_spares(&self, deletes: bool) -> (Vec<KeptSpare>, BTreeSet<i32>) {
+    pub(super) async fn collect_spares(&self, deletes: bool) -> (Vec<KeptSpare>, BTreeSet<NodeId>) {
         let kept = self.call_all(|| SparesRequest { deletes }).await;
         let image = self.shard.image();
-        let of_node = |(node, ids): (i32, Vec<PartitionId>)| {
+        let of_node = |(node, ids): (NodeId, Vec<PartitionId>)| {
             let names = ids.into_iter().map(|id| image.partition_name(id));
             names.map(move |partition| KeptSpare { node, partition })
         };
@@ -296,7 +296,7 @@ impl Operations {
         let assessment = self.shard.peer_board().fitness.assessment();
         let survey = Survey::new(&image, &inputs, &assessment.cluster);
         let nodes = || image.brokers.iter().map(|broker| broker.id);
-        let holds_up = |node: &i32| {
+        let holds_up = |node: &NodeId| {
             !image.is_alive(*node) && !operations.is_lost(*node) && !operations.is_departing(*node)
         };
         let mut departures = Vec::new();

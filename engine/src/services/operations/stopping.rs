@@ -2,11 +2,11 @@
 
 use super::Operations;
 use super::housekeeping::PERMIT_OFFLINE_MAX;
-use millrace_base::node_id::NodeId;
 use millrace_meta::operations::Operation;
 use millrace_meta::stop_check::{self, StopVerdict};
 use millrace_meta::{ApplyError, FeatureLevel, MetaError};
 use millrace_rt::{self as rt, dns};
+use millrace_types::node_id::NodeId;
 use serde::Serialize;
 use std::time::Duration;
 
@@ -29,20 +29,23 @@ pub struct Readiness {
 
 impl Operations {
     /// Whether a node has verified its logs since it last registered.
-    pub(super) fn has_complete_logs(&self, node: i32) -> bool {
+    pub(super) fn has_complete_logs(&self, node: NodeId) -> bool {
         let (board, image) = (self.shard.peer_board(), self.shard.borrow_image());
         if node == image.node_id {
             return !board.status().is_returning;
         }
-        let peer = NodeId(node);
-        board.live_incarnation(peer) == image.incarnation(node) && !board.is_returning(peer)
+        board.live_incarnation(node) == image.incarnation(node) && !board.is_returning(node)
     }
 
     /// Checks whether a node may stop. With `takes_permit`, a positive verdict keeps all other nodes from getting one.
     ///
     /// # Errors
     /// The node is unknown, or the permit cannot be written.
-    pub async fn may_stop(&self, node: i32, takes_permit: bool) -> Result<StopVerdict, MetaError> {
+    pub async fn may_stop(
+        &self,
+        node: NodeId,
+        takes_permit: bool,
+    ) -> Result<StopVerdict, MetaError> {
         let metadata = self.shard.metadata();
         let no_quorum = || {
             StopVerdict::rejected(
@@ -63,18 +66,15 @@ impl Operations {
         let assessment = self.shard.peer_board().fitness.assessment();
         let full = self.shard.peer_board().disk_full_nodes();
         // Between full nodes a stop costs no write, and a restart may be what adds the space.
-        let can_stand_in = |id: i32| {
+        let can_stand_in = |id: NodeId| {
             !unreachable.contains(&id)
-                && !assessment.unreliable.contains(&NodeId(id))
+                && !assessment.unreliable.contains(&id)
                 && (!full.contains(&id) || full.contains(&node))
         };
-        let is_live = |id: i32| image.is_alive(id) && (id == node || can_stand_in(id));
+        let is_live = |id: NodeId| image.is_alive(id) && (id == node || can_stand_in(id));
         let mut verdict = stop_check::check(&image, node, is_live);
         if !verdict.may_stop() {
-            let faults = assessment
-                .faults
-                .iter()
-                .filter(|fault| fault.node.0 != node);
+            let faults = assessment.faults.iter().filter(|fault| fault.node != node);
             verdict
                 .reasons
                 .extend(faults.map(|fault| format!("on node {}, {}", fault.node, fault.message)));
@@ -113,7 +113,7 @@ impl Operations {
             let began = rt::now();
             let (mut report_at, mut needed_at) = (began, began);
             loop {
-                why = match self.may_stop(self.shard.node_id().0, true).await {
+                why = match self.may_stop(self.shard.node_id(), true).await {
                     Ok(verdict) if verdict.may_stop() => return,
                     Ok(verdict) => verdict.reasons.join("; "),
                     Err(error) => error.to_string(),

@@ -5,10 +5,10 @@ use crate::replica::Replica;
 use crate::shard::Shard;
 use crate::shard::limits::Limit;
 use millrace_base::error::{PartitionError, SizeLimit};
-use millrace_base::node_id::NodeId;
 use millrace_meta::delta::ImageDelta;
 use millrace_meta::{Image, Overrides, Topic, TopicConfig};
 use millrace_types::limits::BATCH_BYTES_MAX;
+use millrace_types::node_id::NodeId;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -49,8 +49,8 @@ impl ReplicaLimits {
         let limits = self.0.borrow();
         let topic = replica.assignment.topic();
         let meta = topic.partitions.get(replica.id.index as usize);
-        let replicas = meta.into_iter().flat_map(|meta| meta.replica_nodes());
-        match replicas.filter_map(|node| limits.get(&node)).min() {
+        let replicas = meta.into_iter().flat_map(|meta| &meta.replicas);
+        match replicas.filter_map(|node| limits.get(node)).min() {
             Some(&max) if size > max => {
                 shard.limit_hits.record(Limit::ReplicaBatchSize, 1);
                 let limit = SizeLimit::Replica;

@@ -142,7 +142,7 @@ impl Remote {
     pub(super) fn connection(&self, to: RemoteShard) -> Option<Rc<RpcConnection>> {
         self.state().dialer.borrow().as_ref()?;
         let (node, _) = to;
-        let incarnation = self.shard.borrow_image().incarnation(node.0);
+        let incarnation = self.shard.borrow_image().incarnation(node);
         if let Some(connection) = self.state().connections.borrow().get(&to) {
             if connection.incarnation == incarnation {
                 return Some(connection.clone());

@@ -18,9 +18,9 @@ pub use blob::Blob;
 use connection::RpcConnection;
 pub use error::RpcError;
 use futures_lite::future::or;
-use millrace_base::node_id::NodeId;
 use millrace_rt::{self as rt, Mono, Notify};
 use millrace_types::PartitionId;
+use millrace_types::node_id::NodeId;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::cell::{Cell, RefCell};
@@ -179,7 +179,7 @@ impl Remote {
     /// between two nodes grow linearly with their shards.
     fn route(&self, (node, owner): RemoteShard) -> RemoteShard {
         let image = self.shard.borrow_image();
-        let peer = image.broker(node.0).and_then(|broker| broker.peer.as_ref());
+        let peer = image.broker(node).and_then(|broker| broker.peer.as_ref());
         match peer {
             Some(peer) => (node, self.shard.index as u32 % peer.shards),
             None => (node, owner),

@@ -13,6 +13,7 @@ use millrace_rt::{self as rt, Class, Mono};
 use millrace_storage::rate_limits::BURST;
 use millrace_types::core_ids::node_of_core;
 use millrace_types::limits::REPLICATION_WINDOW_BYTES;
+use millrace_types::node_id::NodeId;
 use millrace_types::{Offset, PartitionId};
 use std::cell::{Cell, OnceCell};
 use std::time::Duration;
@@ -92,14 +93,14 @@ impl Lane {
         ) else {
             return Lane::Live;
         };
-        let lists = |setting: &str, node: i32| {
+        let lists = |setting: &str, node: NodeId| {
             // With `--advertise-cores`, tools name a core.
-            let is_node = |broker: i32| {
+            let is_node = |broker: NodeId| {
                 broker == node
-                    || (node_of_core(broker) == Some(node) && image.broker(broker).is_none())
+                    || (node_of_core(broker.0) == Some(node.0) && image.broker(broker).is_none())
             };
             let is_replica = |(index, broker): (&str, &str)| {
-                index.parse() == Ok(id.index) && broker.parse().is_ok_and(is_node)
+                index.parse() == Ok(id.index) && broker.parse().map(NodeId).is_ok_and(is_node)
             };
             let items = topic
                 .overrides

@@ -5,9 +5,9 @@
 use crate::replica::{Replica, Role};
 use crate::shard::Shard;
 use millrace_base::injected_bug::InjectedBug;
-use millrace_base::node_id::NodeId;
 use millrace_meta::reassignment::Completion;
 use millrace_meta::{Command, Image};
+use millrace_types::node_id::NodeId;
 use std::rc::Rc;
 
 /// The most completions in one metadata command.
@@ -24,23 +24,23 @@ pub(super) fn leads_reassignment(replica: &Replica) -> bool {
 fn completion(image: &Image, replica: &Replica) -> Option<Completion> {
     let (topic, meta) = (replica.assignment.topic(), replica.assignment.meta()?);
     let reassignment = meta.reassignment.as_ref()?;
-    let stays = reassignment.to.contains(&replica.node().0);
+    let stays = reassignment.to.contains(&replica.node());
     if replica.role() != Role::Leader || !stays || replica.log.corrupt_from().is_some() {
         return None;
     }
-    let incarnation = |node: i32| {
+    let incarnation = |node: NodeId| {
         let is_trusted = InjectedBug::CompletionTrustsIsr.is_active() && meta.isr.contains(&node);
-        if NodeId(node) == replica.node() || is_trusted {
+        if node == replica.node() || is_trusted {
             return image.incarnation(node);
         }
-        let seen = replica.isr().caught_up_incarnation(NodeId(node));
+        let seen = replica.isr().caught_up_incarnation(node);
         seen.filter(|seen| image.is_alive(node) && image.incarnation(node) == Some(*seen))
     };
     let targets = reassignment.to.iter();
-    let in_sync: Vec<(i32, u64)> = targets
+    let in_sync: Vec<(NodeId, u64)> = targets
         .filter_map(|node| Some((*node, incarnation(*node)?)))
         .collect();
-    let nodes: Vec<i32> = in_sync.iter().map(|(node, _)| *node).collect();
+    let nodes: Vec<NodeId> = in_sync.iter().map(|(node, _)| *node).collect();
     reassignment
         .is_satisfied(&topic, &meta.isr, &nodes)
         .then_some(Completion {

@@ -5,9 +5,9 @@ use super::lag::FollowerLag;
 use crate::replica::{Replica, Role};
 use crate::shard::Shard;
 use crate::shard::fitness_board::Assessment;
-use millrace_base::node_id::NodeId;
 use millrace_meta::isr_policy::{Decider, Decision, Fault, IsrView, Member, decide};
 use millrace_meta::{Image, PartitionChange};
+use millrace_types::node_id::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use std::sync::Arc;
 pub(super) struct Evidence {
     image: Arc<Image>,
     assessment: Arc<Assessment>,
-    disk_full: BTreeSet<i32>,
+    disk_full: BTreeSet<NodeId>,
 }
 
 /// The number of partitions by removed node and its fault, and the first of them.
@@ -71,7 +71,7 @@ impl Evidence {
 
     fn member(&self, replica: &Replica, node: NodeId) -> Member {
         let fitness = &self.assessment.cluster;
-        let fenced = (!self.image.is_alive(node.0)).then_some(Fault::Fenced);
+        let fenced = (!self.image.is_alive(node)).then_some(Fault::Fenced);
         let progress = replica.isr().progress();
         let follower = progress.followers().find(|(other, _)| *other == node);
         Member {
@@ -79,7 +79,7 @@ impl Evidence {
             fault: fenced
                 .max(fitness.fault(node, replica.id))
                 .max(fitness.link_fault(node, replica.node())),
-            is_disk_full: self.disk_full.contains(&node.0),
+            is_disk_full: self.disk_full.contains(&node),
             log_end: follower.map(|(_, end)| end),
             ..Member::default()
         }
@@ -95,7 +95,9 @@ impl Evidence {
     ) -> Option<IsrView> {
         let meta = replica.assignment.meta()?;
         let members = meta
-            .replica_nodes()
+            .replicas
+            .iter()
+            .copied()
             .filter(|node| meta.is_in_isr(*node))
             .map(|node| {
                 let member = self.member(replica, node);
@@ -111,10 +113,10 @@ impl Evidence {
         let candidate = candidate.map(|node| self.member(replica, node));
         let mut members = Vec::from_iter(members.chain(candidate));
         if let Some(reassignment) = &meta.reassignment {
-            let is_member = |node: i32| members.iter().any(|member| member.node.0 == node);
+            let is_member = |node: NodeId| members.iter().any(|member| member.node == node);
             if reassignment.to.contains(&meta.leader) && reassignment.adding().all(is_member) {
                 for member in &mut members {
-                    member.is_outgoing = !reassignment.to.contains(&member.node.0);
+                    member.is_outgoing = !reassignment.to.contains(&member.node);
                 }
             }
         }
@@ -128,7 +130,7 @@ impl Evidence {
     /// Whether a follower may join the ISR once it has caught up.
     pub fn admits(&self, leader: &Replica, lag: &FollowerLag, node: NodeId) -> bool {
         // A node that is shutting down is fenced while it still replicates.
-        self.image.is_alive(node.0)
+        self.image.is_alive(node)
             && self
                 .view(leader, lag, None, Some(node))
                 .is_some_and(|view| {
@@ -163,15 +165,13 @@ impl Evidence {
                 removals
                     .iter()
                     .for_each(|removal| log.add(&self.image, replica, *removal));
-                isr_change(replica, |isr| {
-                    isr.retain(|node| !decision.removes(NodeId(*node)))
-                })
+                isr_change(replica, |isr| isr.retain(|node| !decision.removes(*node)))
             }
             &Decision::Leave { successor, fault } => {
-                let mut change = isr_change(replica, |isr| isr.retain(|node| *node != local.0))?;
-                change.judged = vec![(successor.0, self.image.incarnation(successor.0)?)];
-                if change.leader == local.0 {
-                    change.leader = successor.0;
+                let mut change = isr_change(replica, |isr| isr.retain(|node| *node != local))?;
+                change.judged = vec![(successor, self.image.incarnation(successor)?)];
+                if change.leader == local {
+                    change.leader = successor;
                 }
                 log.add(&self.image, replica, (local, fault));
                 Some(change)

@@ -7,9 +7,9 @@ use super::isr::isr_change;
 use crate::replica::Replica;
 use crate::shard::Shard;
 use millrace_base::injected_bug::InjectedBug;
-use millrace_base::node_id::NodeId;
 use millrace_meta::{Command, Image, MetaError, PartitionChange, PartitionMeta};
 use millrace_rt::{self as rt, Mono};
+use millrace_types::node_id::NodeId;
 use millrace_types::{LeaderEpoch, Offset, PartitionId};
 use serde::{Deserialize, Serialize};
 use std::rc::Rc;
@@ -70,11 +70,11 @@ impl Draining {
         if (meta.leader, meta.leader_epoch) != (image.node_id, self.epoch) {
             return None;
         }
-        meta.replica_nodes().find(|node| {
+        meta.replicas.iter().copied().find(|node| {
             !meta.is_led_by(*node)
                 && self.successor.is_none_or(|successor| successor == *node)
                 && meta.is_in_isr(*node)
-                && image.is_alive(node.0)
+                && image.is_alive(*node)
                 && is_ready(*node)
         })
     }
@@ -103,7 +103,7 @@ impl Draining {
 
     /// Elects a candidate that is not among `lagging`. The caller proposes the change.
     fn elect(&self, image: &Image, lagging: &[(NodeId, Offset)]) -> Option<PartitionChange> {
-        let NodeId(leader) = self.candidate(image, |node| {
+        let leader = self.candidate(image, |node| {
             lagging.iter().all(|(other, _)| *other != node)
         })?;
         let change = PartitionChange {
@@ -132,7 +132,7 @@ impl Draining {
                 if !replica.subscribers.is_incomplete(*node)
                     || isr.len() > replica.assignment.min_isr()
                 {
-                    isr.retain(|other| *other != node.0);
+                    isr.retain(|other| other != node);
                 }
             }
         })?;
@@ -183,7 +183,7 @@ async fn drain(
                 .fitness
                 .assessment()
                 .cluster
-                .is_node_fit(image.local_node());
+                .is_node_fit(image.node_id);
             if is_fit && !shard.partitions().disk_space().is_node_full() {
                 return Ok(all);
             }

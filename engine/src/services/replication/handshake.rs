@@ -9,13 +9,13 @@ use crate::replica::Role;
 use crate::replica::completeness::LogExtent;
 use crate::shard::Shard;
 use millrace_base::injected_bug::InjectedBug;
-use millrace_base::node_id::NodeId;
 use millrace_meta::isr_policy::Fault;
 use millrace_records::BatchHeader;
 use millrace_storage::log::PartitionLog;
 use millrace_storage::log::read::ReadRequest;
 use millrace_storage::log::summary::LogSummary;
 use millrace_types::limits::BLOCK_BYTES;
+use millrace_types::node_id::NodeId;
 use millrace_types::{LeaderEpoch, Offset};
 use std::rc::Rc;
 

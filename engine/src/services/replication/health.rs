@@ -6,6 +6,7 @@
 use super::Replication;
 use crate::replica::Replica;
 use millrace_meta::PartitionMeta;
+use millrace_types::node_id::NodeId;
 use std::collections::BTreeSet;
 
 /// The state of the partitions that this shard counts.
@@ -24,7 +25,7 @@ pub struct ReplicationHealth {
 }
 
 /// The node that counts a partition: its leader, else its first live replica, else the live node with the lowest ID.
-fn counting_node(partition: &PartitionMeta, live: &BTreeSet<i32>) -> Option<i32> {
+fn counting_node(partition: &PartitionMeta, live: &BTreeSet<NodeId>) -> Option<NodeId> {
     let mut candidates = [&partition.leader].into_iter().chain(&partition.replicas);
     let replica = candidates.find(|node| live.contains(node));
     replica.or(live.first()).copied()
@@ -65,9 +66,9 @@ impl Replication {
         } else {
             Vec::new()
         };
-        let is_live = |node: &i32| image.is_alive(*node) && !unreachable.contains(node);
+        let is_live = |node: &NodeId| image.is_alive(*node) && !unreachable.contains(node);
         let nodes = image.brokers.iter().map(|broker| broker.id);
-        let live: BTreeSet<i32> = nodes.filter(is_live).chain([node_id]).collect();
+        let live: BTreeSet<NodeId> = nodes.filter(is_live).chain([node_id]).collect();
         let is_ours = |partition: &PartitionMeta| counting_node(partition, &live) == Some(node_id);
         for topic in image.topics() {
             for id in self.shard.filter_owned(topic, is_ours) {

@@ -49,6 +49,6 @@ fn is_isr_live(shard: &Rc<Shard>, replica: &Replica) -> bool {
     let (board, us) = (shard.peer_board(), shard.node_id());
     let topic = replica.assignment.topic();
     let meta = topic.partitions.get(replica.id.index as usize);
-    let mut isr = meta.into_iter().flat_map(|meta| meta.isr_nodes());
+    let mut isr = meta.into_iter().flat_map(|meta| meta.isr.iter().copied());
     isr.all(|node| node == us || board.live_incarnation(node).is_some())
 }

@@ -25,11 +25,11 @@ use crate::replica::Role;
 use crate::services::copies::schedule_repair;
 use crate::shard::Shard;
 use futures_lite::future::or;
-use millrace_base::node_id::NodeId;
 use millrace_meta::isr_policy::Fault;
 use millrace_meta::{Command, PartitionChange};
 use millrace_rt::{self as rt, Notify};
 use millrace_types::PartitionId;
+use millrace_types::node_id::NodeId;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
@@ -296,7 +296,7 @@ impl IsrMaintainer {
                     replica
                         .isr()
                         .add_to_maximal_isr(follower.node, end, log_start);
-                    let (NodeId(node), incarnation) = (follower.node, follower.incarnation);
+                    let (node, incarnation) = (follower.node, follower.incarnation);
                     let change = isr_change(&replica, |isr| isr.push(node));
                     if let Some(PartitionChange { isr, .. }) = &change {
                         let count = isr.iter().filter(|member| **member == node).count();
@@ -372,7 +372,7 @@ impl IsrMaintainer {
 /// A change that applies `f` to the partition's current ISR; `None` if the metadata lacks the partition.
 pub(super) fn isr_change(
     replica: &Replica,
-    f: impl FnOnce(&mut Vec<i32>),
+    f: impl FnOnce(&mut Vec<NodeId>),
 ) -> Option<PartitionChange> {
     let topic = replica.assignment.topic();
     let meta = topic.partitions.get(replica.id.index as usize)?;

@@ -8,11 +8,11 @@
 
 use crate::replica::{Replica, Role};
 use crate::shard::{FixedMap, Shard};
-use millrace_base::node_id::NodeId;
 use millrace_meta::controller::SESSION_MS;
 use millrace_meta::isr_policy::{Fault, PAUSE_MAX_MS};
 use millrace_meta::unreplicated::Unreplicated;
 use millrace_rt::{self as rt, Mono};
+use millrace_types::node_id::NodeId;
 use millrace_types::{LeaderEpoch, Offset, PartitionId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;

@@ -23,11 +23,11 @@ use crate::shard::{FixedMap, Shard};
 use disk_reads::{DiskRead, DiskReads};
 use futures_lite::future::or;
 use millrace_base::injected_bug::InjectedBug;
-use millrace_base::node_id::NodeId;
 use millrace_meta::Image;
 use millrace_meta::isr_policy::Fault;
 use millrace_rt::{self as rt, Mono, Notify};
 use millrace_types::limits::REPLICATION_WINDOW_BYTES;
+use millrace_types::node_id::NodeId;
 use millrace_types::{LeaderEpoch, Offset, PartitionId};
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -671,14 +671,14 @@ mod tests {
             let node = TestNode::start().await;
             let replica = node.replication.shard.partitions().get_or_create(node.live);
             let replica = replica.unwrap();
-            let (leader, follower) = (replica.node().0, 2);
-            let set_isr = |isr: &[i32]| {
+            let (leader, follower) = (replica.node(), NodeId(2));
+            let set_isr = |isr: &[NodeId]| {
                 let mut topic = Topic::clone(&replica.assignment.topic());
                 topic.partitions[0].replicas = vec![leader, follower];
                 topic.partitions[0].isr = isr.to_vec();
                 replica.set_topic(Arc::new(topic));
             };
-            let peer = Hello::new(NodeId(follower), "directory".to_string(), 1, Vec::new());
+            let peer = Hello::new(follower, "directory".to_string(), 1, Vec::new());
             let stream = Stream::new(&peer, IsrCandidates::default());
 
             set_isr(&[leader, follower]);

@@ -42,9 +42,9 @@ use followed::Followed;
 pub use health::ReplicationHealth;
 pub(crate) use health::cannot_serve;
 use isr::{IsrMaintainer, IsrRequests};
-use millrace_base::node_id::NodeId;
 use millrace_meta::unreplicated::Unreplicated;
 use millrace_rt::{self as rt, Class, Notify};
+use millrace_types::node_id::NodeId;
 pub use report::NodeReport;
 use stall_fence::StallFence;
 use std::cell::{Cell, RefCell};
@@ -180,7 +180,7 @@ impl Replication {
     /// Resolves once the node at the other end of a stream has registered a later incarnation. If its previous machine has
     /// vanished, TCP would take minutes to report that.
     async fn until_restarted(&self, peer: &Hello) -> io::Result<()> {
-        let registered = || self.shard.borrow_image().incarnation(peer.node.0);
+        let registered = || self.shard.borrow_image().incarnation(peer.node);
         // This shard's image may be older than the peer's registration.
         let known_incarnations = [registered(), Some(peer.incarnation)];
         loop {

@@ -6,8 +6,8 @@
 use super::wire::{SubscribeResponse, SubscribeStatus};
 use crate::replica::Replica;
 use crate::shard::Shard;
-use millrace_base::node_id::NodeId;
 use millrace_meta::PartitionChange;
+use millrace_types::node_id::NodeId;
 use std::rc::Rc;
 
 /// The most replicas that leave the ISR in one metadata command.

@@ -10,6 +10,7 @@ use millrace_meta::planner::rack_violations;
 use millrace_meta::unclean_election::awaited_by_recovery;
 use millrace_meta::{Image, MetaError, RetentionDefaults};
 use millrace_rt as rt;
+use millrace_types::node_id::NodeId;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -22,14 +23,14 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NodeReport {
-    pub node: i32,
+    pub node: NodeId,
     /// The metadata quorum has just confirmed that this node's metadata is current.
     pub has_quorum: bool,
     pub is_disk_full: bool,
     /// Members whose heartbeats do not arrive.
-    pub unreachable: Vec<i32>,
+    pub unreachable: Vec<NodeId>,
     /// Members that were started without seeds.
-    pub without_seeds: Vec<i32>,
+    pub without_seeds: Vec<NodeId>,
     /// Partitions that this node leads and cannot serve.
     pub blocked_partitions: u64,
     pub corrupt_replicas: u64,
@@ -53,7 +54,7 @@ pub struct NodeReport {
     pub faults: Vec<NodeFault>,
 }
 
-fn node_list(nodes: impl Iterator<Item = i32>) -> String {
+fn node_list(nodes: impl Iterator<Item = NodeId>) -> String {
     Vec::from_iter(nodes.map(|node| node.to_string())).join(",")
 }
 

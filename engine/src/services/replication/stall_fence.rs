@@ -66,7 +66,7 @@ impl Replication {
                 .isr()
                 .progress()
                 .followers()
-                .any(|(node, _)| image.is_alive(node.0));
+                .any(|(node, _)| image.is_alive(node));
             if has_successor {
                 fence
                     .leaders
@@ -91,7 +91,7 @@ fn add_lacking_replicas(replica: &Replica, unreplicated: &mut Unreplicated) {
     };
     let progress = replica.isr().progress();
     // A replica outside the ISR needs only the high watermark to join.
-    for node in meta.replica_nodes().filter(|node| *node != replica.node()) {
+    for &node in meta.replicas.iter().filter(|node| **node != replica.node()) {
         if !progress
             .followers()
             .any(|(other, end)| other == node && end >= needed)

@@ -4,9 +4,9 @@
 //! ISR never gets there. The high watermark therefore waits for such a follower for a bounded time. The condition for joining is unchanged.
 
 use crate::replica::Replica;
-use millrace_base::node_id::NodeId;
 use millrace_rt::{self as rt, Class, Mono};
 use millrace_types::Offset;
+use millrace_types::node_id::NodeId;
 use std::rc::Rc;
 use std::time::Duration;
 

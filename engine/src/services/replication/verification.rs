@@ -5,13 +5,13 @@ use super::isr::isr_change;
 use crate::replica::Replica;
 use crate::replica::completeness::{LeaderActivation, NodeState};
 use crate::shard::Shard;
-use millrace_base::node_id::NodeId;
 use millrace_meta::{PartitionChange, PartitionMeta};
+use millrace_types::node_id::NodeId;
 use std::rc::Rc;
 
 fn node_state(shard: &Rc<Shard>, node: NodeId) -> NodeState {
     let image = shard.borrow_image();
-    let registered = image.broker(node.0).and_then(|broker| broker.peer.as_ref());
+    let registered = image.broker(node).and_then(|broker| broker.peer.as_ref());
     let live = shard.peer_board().live_incarnation(node);
     match (registered, live) {
         (Some(peer), Some(live)) if peer.incarnation != live => NodeState::Starting,
@@ -38,9 +38,9 @@ pub(super) fn activate(shard: &Rc<Shard>, replica: &Replica) -> Option<(NodeId, 
 
 /// Like [`activate`], but returns the change that transfers leadership.
 pub(super) fn verify(shard: &Rc<Shard>, replica: &Replica) -> Option<PartitionChange> {
-    let (NodeId(node), incarnation) = activate(shard, replica)?;
+    let (node, incarnation) = activate(shard, replica)?;
     // Routine after a crash: followers may have flushed records before this node did.
-    tracing::info!(partition = %replica.log.dir.display(), node, "transferring leadership to a replica with a longer log");
+    tracing::info!(partition = %replica.log.dir.display(), node = node.0, "transferring leadership to a replica with a longer log");
     Some(PartitionChange {
         leader: node,
         judged: vec![(node, incarnation)],

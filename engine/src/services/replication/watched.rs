@@ -12,7 +12,7 @@ fn is_unresolved(image: &Image, replica: &Replica) -> bool {
         .isr()
         .progress()
         .followers()
-        .any(|(node, _)| !image.is_alive(node.0));
+        .any(|(node, _)| !image.is_alive(node));
     replica.role() == Role::VerifyingLeader
         || replica.log.corrupt_from().is_some()
         || has_fenced_follower

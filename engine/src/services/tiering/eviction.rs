@@ -2,7 +2,6 @@
 
 use super::leader::TierLeader;
 use super::{Tiering, retention, uploaded};
-use millrace_base::node_id::NodeId;
 use millrace_rt as rt;
 use millrace_storage::data_dirs::DataDirIndex;
 use millrace_types::Offset;
@@ -25,10 +24,10 @@ pub(super) async fn run(tiering: Tiering) {
                 partitions.hasten_tiered_deletions();
             }
         }
-        let (board, own) = (shard.peer_board(), shard.node_id().0);
+        let (board, own) = (shard.peer_board(), shard.node_id());
         let mut full = board.disk_full_nodes();
         // A node that has stopped keeps its last status.
-        full.retain(|node| *node != own && board.live_incarnation(NodeId(*node)).is_some());
+        full.retain(|node| *node != own && board.live_incarnation(*node).is_some());
         if full.is_empty() {
             for_followers = 0;
         } else if for_followers < share(FOLLOWER_BYTES_MAX) {

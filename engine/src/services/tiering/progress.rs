@@ -4,7 +4,6 @@ use super::Tiering;
 use crate::replica::Role;
 use crate::services::remote::Rpc;
 use crate::shard::Shard;
-use millrace_base::node_id::NodeId;
 use millrace_rt as rt;
 use millrace_types::{LeaderEpoch, Offset, PartitionId};
 use serde::{Deserialize, Serialize};
@@ -68,8 +67,7 @@ fn of_shard(tiering: &Tiering) -> Vec<(PartitionId, Progress)> {
 pub(super) async fn of_cluster(tiering: &Tiering) -> BTreeMap<PartitionId, Progress> {
     let (image, remote) = (tiering.shard.image(), tiering.shard.remote());
     let live = image.brokers.iter().filter(|node| image.is_alive(node.id));
-    let calls =
-        live.map(|node| remote.call_node_within(NodeId(node.id), ReadProgress {}, NODE_TIMEOUT));
+    let calls = live.map(|node| remote.call_node_within(node.id, ReadProgress {}, NODE_TIMEOUT));
     let responses = rt::join_all(calls).await.into_iter().flatten();
     responses
         .flatten()

@@ -4,7 +4,6 @@ use super::Tiering;
 use super::leader::TierLeader;
 use crate::services::remote::Rpc;
 use crate::shard::Shard;
-use millrace_base::node_id::NodeId;
 use millrace_plumbing::backoff::Backoff;
 use millrace_rt::{self as rt, Mono};
 use millrace_tier::TierError;
@@ -224,7 +223,7 @@ impl Rpc for ReadStatus {
                 .await
             {
                 Some(report) => node.merge(report),
-                None => node.status.unreachable_nodes = vec![shard.node_id().0],
+                None => node.status.unreachable_nodes = vec![shard.node_id()],
             }
         }
         node
@@ -240,7 +239,7 @@ pub(super) async fn of_cluster(tiering: &Tiering) -> Report {
     let calls = image
         .brokers
         .iter()
-        .map(|node| remote.call_node_within(NodeId(node.id), ReadStatus {}, NODE_TIMEOUT));
+        .map(|node| remote.call_node_within(node.id, ReadStatus {}, NODE_TIMEOUT));
     for (node, response) in image.brokers.iter().zip(rt::join_all(calls).await) {
         match response {
             Ok(mut report) => {

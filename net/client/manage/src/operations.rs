@@ -5,6 +5,7 @@ use millrace_client::error::ClientError;
 use millrace_client::{BROKER_TIMEOUT_MS, feature_level};
 use millrace_engine::api::{ClusterRequest, ClusterResponse, DataLoss, DataLossRequest};
 use millrace_meta::FeatureLevel;
+use millrace_types::node_id::NodeId;
 use millrace_wire::alter_partition_reassignments::{
     AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
 };
@@ -35,7 +36,7 @@ pub fn manage(
 pub fn list_data_loss(
     cluster: &mut Cluster,
     what: &str,
-    node: i32,
+    node: NodeId,
 ) -> Result<Vec<DataLoss>, ClientError> {
     exchange(cluster, what, DataLossRequest { node })
 }

@@ -81,7 +81,7 @@ pub fn observe(mut cluster: Cluster) -> Result<ClusterObservations, ClientError>
     let mut source = node_report(&mut cluster)?;
     let mut contacts = BTreeMap::new();
     if let Some(report) = &source {
-        contacts.insert(report.node, NodeContact::Reached(source.clone()));
+        contacts.insert(report.node.0, NodeContact::Reached(source.clone()));
     }
     let mut nodes = contact_nodes(&mut cluster, &mut contacts)?;
     if source.as_ref().is_some_and(|report| !report.has_quorum) {
@@ -225,7 +225,7 @@ fn contact_nodes(
 
 fn contact(id: i32, mut broker: Cluster) -> NodeContact {
     match node_report(&mut broker) {
-        Ok(Some(report)) if report.node != id && Some(report.node) != node_of_core(id) => {
+        Ok(Some(report)) if report.node.0 != id && Some(report.node.0) != node_of_core(id) => {
             NodeContact::Failed(format!("its address leads to node {}", report.node))
         }
         Ok(report) => NodeContact::Reached(report),

@@ -9,6 +9,7 @@ use crate::handlers::common::operations;
 use crate::handlers::common::rejection::Rejection;
 use crate::handlers::common::response::impl_has_error;
 use crate::service::Service;
+use millrace_types::node_id::NodeId;
 use millrace_wire::ErrorCode;
 use millrace_wire::describe_cluster::{
     DescribeClusterBroker, DescribeClusterRequest, DescribeClusterResponse,
@@ -54,11 +55,12 @@ async fn describe(
         CONTROLLERS => {
             let leader = service.engine.metadata.progress().await?.leader;
             let mut nodes = advertised.nodes();
-            nodes.retain(|node| node.id == image.node_id || image.is_alive(node.id));
+            nodes
+                .retain(|node| NodeId(node.id) == image.node_id || image.is_alive(NodeId(node.id)));
             // Tools send their requests to the active controller. Without one they could not even describe the quorum.
-            let is_listed = nodes.iter().any(|node| node.id == leader);
+            let is_listed = nodes.iter().any(|node| node.id == leader.0);
             let active = if is_listed { leader } else { image.node_id };
-            (active, nodes, Vec::new())
+            (active.0, nodes, Vec::new())
         }
         i8::MIN..=i8::MAX => {
             let code = ErrorCode::UnsupportedEndpointType;

@@ -8,6 +8,7 @@ use crate::service::Service;
 use millrace_meta::{Broker, QuorumRole};
 use millrace_rt as rt;
 use millrace_storage::requests::MetaProgress;
+use millrace_types::node_id::NodeId;
 use millrace_wire::describe_quorum::{
     DescribeQuorumRequest, DescribeQuorumResponse, Listener, Node, PartitionData, ReplicaState,
     TopicData,
@@ -77,7 +78,7 @@ fn unknown(request: DescribeQuorumRequest) -> DescribeQuorumResponse {
 fn describe(
     advertised: &AdvertisedBrokers<'_>,
     progress: MetaProgress,
-    unreachable: &[i32],
+    unreachable: &[NodeId],
     now_ms: i64,
 ) -> DescribeQuorumResponse {
     let node = advertised.image.node_id;
@@ -89,22 +90,22 @@ fn describe(
             .filter(move |m| m.seat == seat)
             .map(|m| m.node)
     };
-    let voters: Vec<i32> = if members.is_empty() {
+    let voters: Vec<NodeId> = if members.is_empty() {
         vec![node]
     } else {
         with(QuorumRole::Voter).collect()
     };
     // Without a controller nobody is fenced, so the metadata alone would show dead voters as caught up.
-    let alive = |node: &i32| advertised.image.is_alive(*node) && !unreachable.contains(node);
-    let state = |node: i32| ReplicaState {
-        replica_id: node,
+    let alive = |node: &NodeId| advertised.image.is_alive(*node) && !unreachable.contains(node);
+    let state = |node: NodeId| ReplicaState {
+        replica_id: node.0,
         log_end_offset: if alive(&node) { end } else { -1 },
         last_fetch_timestamp: if alive(&node) { now_ms } else { -1 },
         last_caught_up_timestamp: if alive(&node) { now_ms } else { -1 },
         ..Default::default()
     };
-    let listed = |node_id: i32, (host, port): (Str, u16)| Node {
-        node_id,
+    let listed = |node_id: NodeId, (host, port): (Str, u16)| Node {
+        node_id: node_id.0,
         listeners: vec![Listener {
             name: Str::from_static(LISTENER),
             host,
@@ -120,7 +121,7 @@ fn describe(
         topics: vec![TopicData {
             topic_name: Str::from_static(METADATA_TOPIC),
             partitions: vec![PartitionData {
-                leader_id: progress.leader,
+                leader_id: progress.leader.0,
                 leader_epoch: i32::try_from(progress.term).unwrap_or(i32::MAX),
                 high_watermark: end,
                 current_voters: voters.into_iter().map(state).collect(),

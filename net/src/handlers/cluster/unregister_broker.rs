@@ -8,6 +8,7 @@ use crate::service::Service;
 use millrace_engine::api::ClusterRequest;
 use millrace_meta::operations::Departure;
 use millrace_meta::stop_check::Names;
+use millrace_types::node_id::NodeId;
 use millrace_wire::ErrorCode;
 use millrace_wire::unregister_broker::{UnregisterBrokerRequest, UnregisterBrokerResponse};
 use std::time::Duration;
@@ -60,7 +61,7 @@ async fn unregister(service: &Service, id: i32) -> Result<(), Rejection> {
 }
 
 /// Returns the node that the broker ID stands for.
-fn check(advertised: &AdvertisedBrokers<'_>, id: i32) -> Result<i32, Rejection> {
+fn check(advertised: &AdvertisedBrokers<'_>, id: i32) -> Result<NodeId, Rejection> {
     let (image, node) = (advertised.image, advertised.node(id));
     if image.broker(node).is_none() {
         let message = format!("Broker ID {id} is not currently registered");

@@ -8,8 +8,8 @@ use crate::handlers::common::items::occurrences;
 use crate::handlers::common::rejection::Rejection;
 use crate::handlers::common::response::{HasError, impl_has_error};
 use crate::service::Service;
-use millrace_base::node_id::NodeId;
 use millrace_meta::FeatureLevel;
+use millrace_types::node_id::NodeId;
 use millrace_wire::ErrorCode;
 use millrace_wire::feature_names::{MILLRACE_VERSION, WITHOUT_NODE_PREFIX};
 use millrace_wire::update_features::{

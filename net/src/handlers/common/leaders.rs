@@ -76,12 +76,13 @@ pub(crate) mod tests {
     use crate::config::ListenerConfig;
     use millrace_meta::{Command, Image, machine};
     use millrace_types::TopicId;
+    use millrace_types::node_id::NodeId;
 
     /// Node 1 (this one) at `host1:9091` and node 2 at `host2:9092`; partitions 0 and 2 of topic `t` are on node 2.
     pub(crate) fn two_nodes() -> Image {
-        let mut image = Image::new("c".into(), 1, Default::default()).unwrap();
+        let mut image = Image::new("c".into(), NodeId(1), Default::default()).unwrap();
         let node = |id: i32| Command::RegisterNode {
-            id,
+            id: NodeId(id),
             host: format!("host{id}"),
             port: 9090 + id as u16,
             peer: None,
@@ -94,7 +95,7 @@ pub(crate) mod tests {
             partitions: -1,
             replication_factor: -1,
             has_automatic_replicas: false,
-            assignment: vec![vec![2], vec![1], vec![2]],
+            assignment: [2, 1, 2].map(|node| vec![NodeId(node)]).into(),
             overrides: Default::default(),
         };
         for command in [node(1), node(2), topic] {

@@ -5,6 +5,7 @@ use crate::authorizer::Authorizer;
 use crate::handlers::common::rejection::Rejection;
 use millrace_meta::access::Operation;
 use millrace_meta::{Command, ConfigEdit, Image, Topic};
+use millrace_types::node_id::NodeId;
 use millrace_wire::ErrorCode;
 use millrace_wire::config_codes::resource;
 use std::sync::Arc;
@@ -16,7 +17,7 @@ pub(crate) enum ConfigResource {
     /// This node's own settings.
     ThisNode,
     /// The dynamic settings of another node.
-    OtherNode(i32),
+    OtherNode(NodeId),
     /// The settings of all nodes.
     AllNodes,
     /// A group, which may not exist yet.
@@ -74,7 +75,7 @@ impl ConfigResource {
         name: &str,
     ) -> Result<ConfigResource, Rejection> {
         let image = advertised.image;
-        let is_other = |node: &i32| *node != image.node_id && image.broker(*node).is_some();
+        let is_other = |node: &NodeId| *node != image.node_id && image.broker(*node).is_some();
         match node_named(advertised, name).filter(is_other) {
             Some(node) if kind == resource::BROKER => Ok(ConfigResource::OtherNode(node)),
             Some(_) | None => ConfigResource::find(advertised, kind, name),
@@ -136,6 +137,6 @@ pub(crate) fn authorize(
 }
 
 /// The node that a broker resource names.
-pub(crate) fn node_named(advertised: &AdvertisedBrokers<'_>, name: &str) -> Option<i32> {
+pub(crate) fn node_named(advertised: &AdvertisedBrokers<'_>, name: &str) -> Option<NodeId> {
     name.parse().ok().map(|id| advertised.node(id))
 }

@@ -26,6 +26,7 @@ use millrace_meta::access::Operation;
 use millrace_meta::{Image, Topic};
 use millrace_rt::{self as rt, Class};
 use millrace_storage::requests::{FetchItem, FetchOptions, FetchResult};
+use millrace_types::node_id::NodeId;
 use millrace_types::{LeaderEpoch, Offset, PartitionId};
 use millrace_wire::fetch::{FetchPartition, FetchRequest};
 use millrace_wire::{ApiKey, ErrorCode};
@@ -52,7 +53,7 @@ struct Row {
     /// An error known before the read. Rows without one take the engine's results, in order.
     error: Option<ErrorCode>,
     /// The follower that the consumer is sent to, if this leader confirms the fetch offset, and that offset.
-    redirect: Option<(i32, Offset)>,
+    redirect: Option<(NodeId, Offset)>,
 }
 
 /// The part of the response that is known before the engine has read the records.
@@ -458,7 +459,7 @@ fn redirect_to_follower(
     service: &Service,
     topics: &[ResponseTopic],
     response: &mut ResponsePartition,
-    node: i32,
+    node: NodeId,
     offset: Offset,
 ) {
     let fetched = &mut response.fetched;

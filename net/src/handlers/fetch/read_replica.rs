@@ -3,13 +3,14 @@
 use crate::service::Service;
 use millrace_engine::api::Tiering;
 use millrace_meta::{FeatureLevel, Image, PartitionMeta};
+use millrace_types::node_id::NodeId;
 use millrace_types::{Offset, PartitionId};
 
 /// A consumer that followers may serve.
 pub(super) struct RackedConsumer {
     rack: String,
     /// Nodes that are probably down, though not fenced yet.
-    unreachable: Vec<i32>,
+    unreachable: Vec<NodeId>,
     tiering: Tiering,
 }
 
@@ -35,8 +36,8 @@ impl RackedConsumer {
         id: PartitionId,
         meta: &PartitionMeta,
         offset: Offset,
-    ) -> Option<i32> {
-        let is_near = |node: i32| {
+    ) -> Option<NodeId> {
+        let is_near = |node: NodeId| {
             image
                 .broker(node)
                 .is_some_and(|broker| broker.rack.as_deref() == Some(&self.rack))
@@ -47,10 +48,10 @@ impl RackedConsumer {
         {
             return None;
         }
-        let is_usable = |node: &&i32| {
+        let is_usable = |node: &&NodeId| {
             meta.isr.contains(node) && image.is_alive(**node) && !self.unreachable.contains(node)
         };
-        let near: Vec<i32> = meta
+        let near: Vec<NodeId> = meta
             .replicas
             .iter()
             .filter(is_usable)

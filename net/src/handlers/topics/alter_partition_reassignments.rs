@@ -11,6 +11,7 @@ use crate::service::Service;
 use millrace_meta::reassignment::{self, ReassignmentRequest};
 use millrace_meta::{Command, FeatureLevel, Image, MetaError};
 use millrace_types::PartitionId;
+use millrace_types::node_id::NodeId;
 use millrace_wire::ErrorCode;
 use millrace_wire::alter_partition_reassignments::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, ReassignablePartition,
@@ -25,7 +26,7 @@ const COMPLETION_WAIT_MAX: Duration = Duration::from_secs(2);
 impl_has_error!(AlterPartitionReassignmentsResponse: error_code, responses.partitions.error_code);
 
 /// A partition with its new replicas.
-type Planned = (PartitionId, Vec<i32>);
+type Planned = (PartitionId, Vec<NodeId>);
 
 pub(crate) async fn handle(
     service: &Service,
@@ -126,7 +127,7 @@ fn plan(
                 .clone(),
         ));
     };
-    let to: Vec<i32> = brokers
+    let to: Vec<NodeId> = brokers
         .iter()
         .map(|broker| advertised.node(*broker))
         .collect();
@@ -148,7 +149,7 @@ fn plan(
         .collect();
     if !brokers
         .iter()
-        .all(|broker| held.contains(broker) || to.contains(broker))
+        .all(|broker| held.contains(broker) || to.contains(&NodeId(*broker)))
     {
         let message = format!(
             "The partition stays on {held:?}: it cannot be reassigned to another core of the same node."
@@ -186,8 +187,8 @@ fn is_about_to_complete(image: &Image, id: PartitionId) -> bool {
     let (Some(topic), Some(meta)) = (image.topic_by_id(id.topic), image.partition(id)) else {
         return false;
     };
-    let is_in_sync = |node: &i32| meta.isr.contains(node) && image.is_alive(*node);
-    let in_sync: Vec<i32> = meta.target().iter().copied().filter(is_in_sync).collect();
+    let is_in_sync = |node: &NodeId| meta.isr.contains(node) && image.is_alive(*node);
+    let in_sync: Vec<NodeId> = meta.target().iter().copied().filter(is_in_sync).collect();
     let reassignment = meta.reassignment.as_ref();
     reassignment
         .is_some_and(|r| r.adding().next().is_none() && r.is_satisfied(topic, &meta.isr, &in_sync))

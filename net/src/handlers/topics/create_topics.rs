@@ -233,10 +233,11 @@ mod tests {
     use super::*;
     use crate::config::ListenerConfig;
     use millrace_meta::Image;
+    use millrace_types::node_id::NodeId;
 
     /// Reads a request to a node without other brokers.
     fn new(topic: CreatableTopic) -> Result<NewTopic, Rejection> {
-        let image = Image::new("c".into(), 1, Default::default()).unwrap();
+        let image = Image::new("c".into(), NodeId(1), Default::default()).unwrap();
         new_topic(
             topic,
             &AdvertisedBrokers::new(&ListenerConfig::default(), 1, &image),

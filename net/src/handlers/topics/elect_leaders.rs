@@ -6,6 +6,7 @@ use crate::handlers::common::response::HasError;
 use crate::service::Service;
 use millrace_meta::{Image, PartitionChange, Topic};
 use millrace_types::PartitionId;
+use millrace_types::node_id::NodeId;
 use millrace_wire::elect_leaders::{
     ElectLeadersRequest, ElectLeadersResponse, PartitionResult, ReplicaElectionResult,
     TopicPartitions,
@@ -207,7 +208,7 @@ fn plan_election(
     let first = meta.replicas.first().copied();
     let is_led = match election {
         Election::Preferred => first == Some(meta.leader),
-        Election::Unclean => meta.leader >= 0,
+        Election::Unclean => meta.leader != NodeId::NONE,
     };
     if is_led {
         return Err(Rejection::new(
@@ -215,7 +216,7 @@ fn plan_election(
             "No election is needed: the partition already has a suitable leader.",
         ));
     }
-    let is_alive = |node: &i32| image.is_alive(*node);
+    let is_alive = |node: &NodeId| image.is_alive(*node);
     let in_sync = meta.replicas.iter().filter(|node| meta.isr.contains(node));
     let chosen = match election {
         Election::Preferred => in_sync.copied().find(|node| Some(*node) == first),
@@ -274,7 +275,7 @@ mod tests {
                 core_ports: Vec::new(),
             };
             let command = Command::RegisterNode {
-                id,
+                id: NodeId(id),
                 host: "h".into(),
                 port: 1,
                 rack: None,
@@ -285,12 +286,16 @@ mod tests {
         let with = |leader, isr: &[i32], election| {
             let mut topic = image.topic("t").unwrap().clone();
             let meta = &mut Arc::make_mut(&mut topic).partitions[0];
-            (meta.leader, meta.replicas, meta.isr) = (leader, vec![1, 2], isr.to_vec());
+            (meta.leader, meta.replicas, meta.isr) = (
+                NodeId(leader),
+                vec![NodeId(1), NodeId(2)],
+                isr.iter().copied().map(NodeId).collect(),
+            );
             meta.leader_epoch = LeaderEpoch::FIRST;
             let elected = plan_election(&image, &topic, 0, election);
             elected
                 .map(|plan| match plan {
-                    ElectionPlan::Clean(change) => Some(change.leader),
+                    ElectionPlan::Clean(change) => Some(change.leader.0),
                     ElectionPlan::Unclean(_) => None,
                 })
                 .map_err(|rejection| rejection.code)

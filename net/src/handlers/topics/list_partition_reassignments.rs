@@ -5,6 +5,7 @@ use crate::handlers::common::response::impl_has_error;
 use crate::service::Service;
 use millrace_meta::Topic;
 use millrace_types::PartitionId;
+use millrace_types::node_id::NodeId;
 use millrace_wire::list_partition_reassignments::{
     ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse,
     OngoingPartitionReassignment, OngoingTopicReassignment,
@@ -56,7 +57,7 @@ fn ongoing(
 ) -> Option<OngoingPartitionReassignment> {
     let meta = &topic.partitions[id.index as usize];
     let reassignment = meta.reassignment.as_ref()?;
-    let broker = |node: i32| advertised.broker_id(node, id);
+    let broker = |node: NodeId| advertised.broker_id(node, id);
     let sorted = |mut brokers: Vec<i32>| {
         brokers.sort_unstable();
         brokers

@@ -6,6 +6,7 @@ use millrace_client_manage::status::{ClusterObservations, NodeContact, ObservedN
 use millrace_common::node_warnings;
 use millrace_engine::api::NodeReport;
 use millrace_plumbing::byte_size::ByteSize;
+use millrace_types::node_id::NodeId;
 use serde::Serialize;
 use std::collections::BTreeMap;
 
@@ -135,8 +136,8 @@ pub fn assess(seen: &ClusterObservations) -> Status {
     status
 }
 
-pub fn list(nodes: &[i32]) -> String {
-    let nodes: Vec<String> = nodes.iter().map(i32::to_string).collect();
+pub fn list(nodes: &[impl ToString]) -> String {
+    let nodes: Vec<String> = nodes.iter().map(ToString::to_string).collect();
     nodes.join(",")
 }
 
@@ -162,7 +163,7 @@ fn faults_of(seen: &ClusterObservations, id: i32) -> Vec<String> {
 }
 
 fn state_of(seen: &ClusterObservations, id: i32) -> NodeState {
-    let is_silent = |report: &NodeReport| report.unreachable.contains(&id);
+    let is_silent = |report: &NodeReport| report.unreachable.contains(&NodeId(id));
     match seen.nodes.get(&id).map(|node| &node.contact) {
         Some(NodeContact::Reached(_)) => NodeState::Online,
         Some(NodeContact::Failed(_)) if !seen.source.as_ref().is_some_and(is_silent) => {
@@ -317,7 +318,7 @@ fn node_problems(seen: &ClusterObservations, report: &NodeReport) -> Vec<String>
         problems.push("cannot reach the metadata quorum".to_string());
     }
     let mut silent = report.unreachable.clone();
-    silent.retain(|id| state_of(seen, *id) != NodeState::Offline);
+    silent.retain(|id| state_of(seen, id.0) != NodeState::Offline);
     if !silent.is_empty() {
         problems.push(format!("no heartbeats from {}", list(&silent)));
     }
@@ -345,9 +346,9 @@ fn warnings(seen: &ClusterObservations) -> Vec<String> {
     let reports = seen
         .nodes
         .keys()
-        .filter_map(|id| Some((*id, report_of(seen, *id)?)))
+        .filter_map(|id| Some((NodeId(*id), report_of(seen, *id)?)))
         .collect();
-    let address_of = |id| Some(seen.nodes.get(&id)?.address.as_ref()?.to_string());
+    let address_of = |id: NodeId| Some(seen.nodes.get(&id.0)?.address.as_ref()?.to_string());
     let mut warnings = node_warnings::list(seen.source.as_ref(), &reports, address_of);
     let earlier = seen.nodes.iter();
     let earlier = earlier.filter(|(_, node)| matches!(node.contact, NodeContact::Reached(None)));

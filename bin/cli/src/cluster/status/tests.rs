@@ -9,6 +9,7 @@ use millrace_client_manage::status::{
 };
 use millrace_engine::api::NodeReport;
 use millrace_plumbing::host_port::HostPort;
+use millrace_types::node_id::NodeId;
 use std::time::Duration;
 
 const MIB: u64 = 1 << 20;
@@ -16,7 +17,7 @@ const MIB: u64 = 1 << 20;
 /// Three nodes, and one partition that node 1 leads, with `min.insync.replicas=2`.
 fn healthy() -> ClusterObservations {
     let report = |id| NodeReport {
-        node: id,
+        node: NodeId(id),
         has_quorum: true,
         ..NodeReport::default()
     };
@@ -102,7 +103,7 @@ fn risks_are_warnings_and_leave_the_cluster_healthy() {
     let check = |change: fn(&mut ClusterObservations), text| check(change, Health::Healthy, text);
     check(|_| {}, "1, all with every replica in sync");
     check(
-        |seen| source(seen).without_seeds = vec![2],
+        |seen| source(seen).without_seeds = vec![NodeId(2)],
         "node 2 (host2:9092) was started without --cluster-seeds",
     );
     check(
@@ -125,7 +126,7 @@ fn lost_redundancy_is_degraded() {
     check(
         |seen| {
             set_contact(seen, 3, NodeContact::Failed("refused".into()));
-            source(seen).unreachable = vec![3];
+            source(seen).unreachable = vec![NodeId(3)];
         },
         "1 under-replicated",
     );
@@ -137,7 +138,7 @@ fn lost_redundancy_is_degraded() {
         "3 has a full disk",
     );
     check(
-        |seen| report(seen, 2).unreachable = vec![3],
+        |seen| report(seen, 2).unreachable = vec![NodeId(3)],
         "no heartbeats from 3",
     );
     check(|seen| report(seen, 2).corrupt_replicas = 1, "1 corrupt");

@@ -144,7 +144,7 @@ pub(super) fn keep_node_id(
     let read = std::fs::File::open(dir.join("meta/metadata"))
         .and_then(|mut file| file.read_exact(&mut header));
     let stored = read.ok().and_then(|()| stored_node(&header));
-    if let Some(stored) = stored.filter(|stored| *stored != wanted) {
+    if let Some(stored) = stored.filter(|stored| stored.0 != wanted) {
         mounted.retain(|name, _| name != "broker.id" && !name.starts_with("controller.quorum."));
         mounted.insert("node.id".to_owned(), stored.to_string());
         report.warn(format!(

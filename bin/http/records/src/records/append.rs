@@ -24,6 +24,7 @@ use millrace_rt::Class;
 use millrace_storage::log::producers::idempotency_key_id;
 use millrace_types::PartitionId;
 use millrace_types::limits::BATCH_HEADER_BYTES;
+use millrace_types::node_id::NodeId;
 use millrace_types::owner::shard_of;
 use millrace_wire::ErrorCode;
 use millrace_wire::batch::BatchBuilder;
@@ -245,7 +246,7 @@ pub async fn plan(
         Some(key) => key.hash as usize % count,
         None => (first..count)
             .chain(0..first)
-            .find(|index| topic.partitions[*index].leader >= 0)
+            .find(|index| topic.partitions[*index].leader != NodeId::NONE)
             .unwrap_or(first),
     };
     let (mut open, mut tags) = (BTreeMap::<i32, Vec<OpenBatch>>::new(), HashMap::new());

@@ -16,6 +16,7 @@ use millrace_http_server::stream;
 use millrace_meta::Topic;
 use millrace_meta::access::Operation;
 use millrace_rt::Class;
+use millrace_types::node_id::NodeId;
 use millrace_types::owner::shard_of;
 use millrace_types::{Offset, PartitionId};
 use millrace_wire::record::{Header, Record};
@@ -146,7 +147,7 @@ impl Reader {
             .image()
             .await?
             .partition(id)
-            .map_or(-1, |meta| meta.leader);
+            .map_or(NodeId::NONE, |meta| meta.leader);
         Ok(monitor
             .call(
                 leader,

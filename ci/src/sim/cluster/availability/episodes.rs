@@ -6,6 +6,7 @@ use crate::sim::cluster::permanent_faults::delay_disk;
 use crate::sim::seeds::Rng;
 use millrace_meta::PartitionChange;
 use millrace_rt as rt;
+use millrace_types::node_id::NodeId;
 use std::time::Duration;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -85,7 +86,7 @@ pub async fn sleep_ms(ms: u64) {
 }
 
 /// Completes no operation of a node's disk for `ms`.
-pub async fn pause_disk(cluster: &Cluster, node: i32, ms: u64) {
+pub async fn pause_disk(cluster: &Cluster, node: NodeId, ms: u64) {
     let (end, step) = (
         rt::now() + Duration::from_millis(ms),
         Duration::from_millis(50),
@@ -100,7 +101,7 @@ pub async fn pause_disk(cluster: &Cluster, node: i32, ms: u64) {
 }
 
 /// Isolates a node from the other nodes, but not from clients, for `ms`.
-pub async fn cut_links(cluster: &Cluster, node: i32, ms: u64) {
+pub async fn cut_links(cluster: &Cluster, node: NodeId, ms: u64) {
     let (net, mut others) = (cluster.sim.net(), cluster.nodes());
     others.retain(|other| *other != node);
     others

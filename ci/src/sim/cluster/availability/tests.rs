@@ -10,6 +10,7 @@ use crate::sim::cluster::permanent_faults::{OUTAGE_MAX, delay_disk};
 use crate::sim::cluster::rules::scenario::*;
 use millrace_rt::sim::CrashPolicy;
 use millrace_rt::{self as rt, Class};
+use millrace_types::node_id::NodeId;
 use millrace_wire::produce::ProduceRequest;
 use std::rc::Rc;
 use std::time::Duration;
@@ -23,7 +24,7 @@ async fn start_workload(cluster: &Cluster) -> Rc<Workload> {
     workload
 }
 
-fn fault_kinds(cluster: &Cluster, node: i32) -> Vec<String> {
+fn fault_kinds(cluster: &Cluster, node: NodeId) -> Vec<String> {
     cluster
         .broker(node)
         .faults()
@@ -33,7 +34,7 @@ fn fault_kinds(cluster: &Cluster, node: i32) -> Vec<String> {
 }
 
 /// Writes with `acks=1` more than the followers get within a minute. Returns the number of batches in the log.
-async fn outrun_followers(cluster: &Cluster, leader: i32, followers: &[i32]) -> usize {
+async fn outrun_followers(cluster: &Cluster, leader: NodeId, followers: &[NodeId]) -> usize {
     const BATCHES: i32 = 40;
     sleep_ms(1_000).await;
     for follower in followers {
@@ -56,7 +57,7 @@ async fn outrun_followers(cluster: &Cluster, leader: i32, followers: &[i32]) -> 
 }
 
 /// Gives the leader's disk a write to hang on.
-fn produce_in_background(leader: i32) {
+fn produce_in_background(leader: NodeId) {
     rt::spawn(Class::Background, async move {
         sleep_ms(10).await;
         let request = produce_request(0, batch_of((3, 0), 100));
@@ -254,15 +255,19 @@ fn no_node_may_stop_beside_a_full_disk() {
 #[test]
 fn single_node_reports_its_stalled_disk() {
     simulate(async |cluster| {
-        let cluster =
-            &Cluster::of(&cluster.sim, &[1]).with_adjusted_config(|config| config.cluster = None);
+        let cluster = &Cluster::of(&cluster.sim, &[NodeId(1)])
+            .with_adjusted_config(|config| config.cluster = None);
         cluster.start_all().await.unwrap();
-        create(cluster, &[&[1]], 1).await;
-        produce_in_background(1);
-        delay_disk(cluster, 1, Duration::from_secs(14));
+        create(cluster, &[&[NodeId(1)]], 1).await;
+        produce_in_background(NodeId(1));
+        delay_disk(cluster, NodeId(1), Duration::from_secs(14));
         sleep_ms(12_000).await;
-        assert_eq!(fault_kinds(cluster, 1), ["disk_stalled"]);
-        delay_disk(cluster, 1, Duration::ZERO);
-        assert!(cluster.until(|| fault_kinds(cluster, 1).is_empty()).await);
+        assert_eq!(fault_kinds(cluster, NodeId(1)), ["disk_stalled"]);
+        delay_disk(cluster, NodeId(1), Duration::ZERO);
+        assert!(
+            cluster
+                .until(|| fault_kinds(cluster, NodeId(1)).is_empty())
+                .await
+        );
     });
 }

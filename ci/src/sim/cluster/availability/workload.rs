@@ -10,6 +10,7 @@ use crate::sim::cluster::nodes::{Cluster, client_address};
 use crate::sim::invariants::Check;
 use crate::sim::wire::Conn;
 use millrace_rt::{self as rt, Class, Joined};
+use millrace_types::node_id::NodeId;
 use millrace_wire::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -60,7 +61,7 @@ impl Workload {
         self.acknowledged.borrow().len() as u64
     }
 
-    async fn produce(self: Rc<Self>, cluster: Cluster, node: i32, acks: i16, pause_ms_max: u64) {
+    async fn produce(self: Rc<Self>, cluster: Cluster, node: NodeId, acks: i16, pause_ms_max: u64) {
         let (mut conn, mut next) = (None, BTreeMap::<i32, Tag>::new());
         while !self.is_stopping.get() {
             sleep_ms(cluster.sim.random() % pause_ms_max).await;

@@ -9,6 +9,7 @@ use crate::sim::cluster::nodes::CONVERGENCE_TIMEOUT;
 use crate::sim::invariants::{Check, liveness};
 use millrace_meta::QuorumRole;
 use millrace_rt as rt;
+use millrace_types::node_id::NodeId;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -40,7 +41,9 @@ impl Run {
             && image.members.iter().all(|m| m.seat != QuorumRole::Invited)
             && image.operations.rebalance.is_none()
             && partitions.all(|p| {
-                p.leader >= 0 && p.isr.len() == p.replicas.len() && p.reassignment.is_none()
+                p.leader != NodeId::NONE
+                    && p.isr.len() == p.replicas.len()
+                    && p.reassignment.is_none()
             })
     }
 
@@ -104,7 +107,7 @@ impl Run {
         self.set_producing(false);
         self.stop(&self.cluster.nodes()).await?;
         for topic in &self.topics {
-            let scan = |node: &i32| {
+            let scan = |node: &NodeId| {
                 (
                     self.copies(*node, topic),
                     !self.machines.stopped.contains(node),

@@ -9,6 +9,7 @@ use crate::sim::cluster::tiering;
 use crate::sim::invariants::{Check, Violation};
 use millrace_engine::api::ClusterRequest;
 use millrace_meta::operations::BalancerSettings;
+use millrace_types::node_id::NodeId;
 use std::time::Duration;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -116,7 +117,7 @@ impl Run {
         Ok(())
     }
 
-    pub(super) fn heal_links(&self, node: i32) {
+    pub(super) fn heal_links(&self, node: NodeId) {
         for other in self.machines.all.iter().filter(|other| **other != node) {
             self.cluster.sim.net().heal(machine(node), machine(*other));
         }
@@ -143,7 +144,7 @@ impl Run {
 
     async fn isolation(&mut self, topic: &Topic) {
         let (leader, net) = (self.partition(topic).leader, self.cluster.sim.net());
-        tracing::info!(node = leader, "run: isolating a node");
+        tracing::info!(node = %leader, "run: isolating a node");
         for other in self.nodes_except(&[leader]) {
             net.partition(machine(leader), machine(other));
         }
@@ -225,7 +226,7 @@ impl Run {
     }
 
     /// Destroys the leader's disk, often while followers are offline and behind. Returns the node, once the others have a quorum.
-    async fn lose_leader(&mut self, topic: &Topic) -> Result<i32, Violation> {
+    async fn lose_leader(&mut self, topic: &Topic) -> Result<NodeId, Violation> {
         let partition = self.partition(topic);
         let mut offline = Vec::new();
         for node in self.shuffled(partition.replicas) {
@@ -284,7 +285,7 @@ impl Run {
         for node in lost {
             if abandoned.is_some() {
                 // Empty seeds that know no member wait for each other.
-                let seeds: Vec<i32> = self
+                let seeds: Vec<NodeId> = self
                     .cluster
                     .hold(node)
                     .into_iter()

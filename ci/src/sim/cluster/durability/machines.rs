@@ -9,6 +9,7 @@ use crate::sim::invariants::{Check, Violation, liveness};
 use millrace_meta::QuorumRole;
 use millrace_rt::sim::CrashPolicy;
 use millrace_rt::{self as rt, Class, Joined};
+use millrace_types::node_id::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -19,21 +20,21 @@ const RESPONSES_IN_FLIGHT: Duration = Duration::from_millis(5);
 pub struct Machines {
     pub crashes: u64,
     /// Every node that was ever started. A removed node keeps its disk.
-    pub all: BTreeSet<i32>,
+    pub all: BTreeSet<NodeId>,
     /// Nodes whose last stop was clean, so that their journals hold nothing that counts.
-    pub stopped: BTreeSet<i32>,
-    starting: BTreeMap<i32, Joined<Result<(), String>>>,
+    pub stopped: BTreeSet<NodeId>,
+    starting: BTreeMap<NodeId, Joined<Result<(), String>>>,
     /// Nodes that have not started since they lost their disks.
-    emptied: BTreeSet<i32>,
+    emptied: BTreeSet<NodeId>,
     /// By node and topic, as of the node's last crash.
-    durable_ends: BTreeMap<(i32, &'static str), Option<i64>>,
+    durable_ends: BTreeMap<(NodeId, &'static str), Option<i64>>,
     /// By topic, as of the last crash.
-    replicas: BTreeMap<&'static str, Vec<i32>>,
+    replicas: BTreeMap<&'static str, Vec<NodeId>>,
 }
 
 impl Run {
     /// Starts a node in the background, since it may have to wait for a quorum.
-    pub(super) fn begin_start(&mut self, node: i32) {
+    pub(super) fn begin_start(&mut self, node: NodeId) {
         if self.cluster.is_up(node) || self.machines.starting.contains_key(&node) {
             return;
         }
@@ -42,7 +43,7 @@ impl Run {
         } else {
             self.rng.pick(&[1, 1, 2])
         };
-        tracing::info!(node, shards, "run: starting a node");
+        tracing::info!(%node, shards, "run: starting a node");
         let (cluster, seeds) = (self.cluster.clone(), self.cluster.hold(node));
         cluster.add(node, &seeds);
         cluster.set_shards(node, shards);
@@ -52,7 +53,7 @@ impl Run {
         let starting = async move {
             match cluster.start_only(node, &seeds).await {
                 Err(why) if is_empty && why.contains("--replace-lost-disk") => {
-                    tracing::info!(node, "run: starting with --replace-lost-disk");
+                    tracing::info!(%node, "run: starting with --replace-lost-disk");
                     cluster.kill(node, CrashPolicy::Process);
                     cluster
                         .replacing_lost_disks()
@@ -67,7 +68,7 @@ impl Run {
     }
 
     /// Starts these nodes, and waits for every startup in progress.
-    pub(super) async fn start(&mut self, nodes: &[i32]) -> Check {
+    pub(super) async fn start(&mut self, nodes: &[NodeId]) -> Check {
         nodes.iter().for_each(|node| self.begin_start(*node));
         while let Some((node, starting)) = self.machines.starting.pop_first() {
             rt::timeout(2 * CONVERGENCE_TIMEOUT, starting)
@@ -85,7 +86,7 @@ impl Run {
     }
 
     /// Stops those of the nodes that run, all at once and as SIGTERM does.
-    pub(super) async fn stop(&mut self, nodes: &[i32]) -> Check {
+    pub(super) async fn stop(&mut self, nodes: &[NodeId]) -> Check {
         tracing::info!(?nodes, "run: stopping nodes");
         let mut abandoned = Vec::new();
         if nodes.iter().any(|node| self.cluster.is_up(*node)) && !self.has_quorum_without(&[]) {
@@ -110,9 +111,9 @@ impl Run {
     }
 
     /// Kills a running node, or cuts its power.
-    pub(super) async fn kill(&mut self, node: i32) {
+    pub(super) async fn kill(&mut self, node: NodeId) {
         let policy = self.rng.pick(&CrashPolicy::KINDS);
-        tracing::info!(node, ?policy, "run: killing a node");
+        tracing::info!(%node, ?policy, "run: killing a node");
         let partitions: Vec<_> = self.topics.iter().map(|t| self.partition(t)).collect();
         for topic in &self.topics {
             let end = self.cluster.durable_end(node, topic.name, 0);
@@ -136,7 +137,7 @@ impl Run {
         }
     }
 
-    pub(super) async fn stop_or_kill(&mut self, node: i32) -> Check {
+    pub(super) async fn stop_or_kill(&mut self, node: NodeId) -> Check {
         if self.rng.one_in(2) {
             return self.stop(&[node]).await;
         }
@@ -144,16 +145,16 @@ impl Run {
         Ok(())
     }
 
-    pub(super) fn copies(&self, node: i32, topic: &Topic) -> Copies {
+    pub(super) fn copies(&self, node: NodeId, topic: &Topic) -> Copies {
         Copies::scan(&self.cluster.sim.disk_of(machine(node)), topic.name)
     }
 
     /// Gives a node that was just killed an empty disk.
-    pub(super) fn destroy_disk(&mut self, node: i32) {
-        tracing::info!(node, "run: destroying a disk");
+    pub(super) fn destroy_disk(&mut self, node: NodeId) {
+        tracing::info!(%node, "run: destroying a disk");
         for topic in &self.topics {
-            let scan = |node: &i32| (*node, self.copies(*node, topic));
-            let mut disks: BTreeMap<i32, Copies> = self.machines.all.iter().map(scan).collect();
+            let scan = |node: &NodeId| (*node, self.copies(*node, topic));
+            let mut disks: BTreeMap<NodeId, Copies> = self.machines.all.iter().map(scan).collect();
             let destroyed = disks.remove(&node).expect("the node has run").traces;
             let replicas = &self.machines.replicas[topic.name];
             let is_in_a_replica = |id: RecordId, entry: &Entry| {
@@ -177,7 +178,7 @@ impl Run {
     }
 
     /// The offset below which the records in a node's journals are known to belong to its log.
-    fn replayed_end(&self, node: i32, topic: &Topic) -> Option<i64> {
+    fn replayed_end(&self, node: NodeId, topic: &Topic) -> Option<i64> {
         if self.cluster.is_up(node) {
             self.cluster.durable_end(node, topic.name, 0)
         } else if self.machines.stopped.contains(&node) {
@@ -188,28 +189,28 @@ impl Run {
     }
 
     /// Flips a bit in a record's batch, if a segment of the node has it.
-    pub(super) fn flip_bit(&mut self, node: i32, topic: &Topic, id: RecordId) {
+    pub(super) fn flip_bit(&mut self, node: NodeId, topic: &Topic, id: RecordId) {
         if let Some((path, batch)) = self.copies(node, topic).in_segments.remove(&id) {
             let byte = self.rng.between(batch.start as u64, batch.end as u64 - 1);
-            tracing::info!(node, ?path, ?batch, byte, "run: flipping a bit");
+            tracing::info!(%node, ?path, ?batch, byte, "run: flipping a bit");
             let disk = self.cluster.sim.disk_of(machine(node));
             disk.flip_bit(&path, byte, self.rng.below(8) as u8);
         }
     }
 
-    pub(super) fn voters(&self) -> Vec<i32> {
+    pub(super) fn voters(&self) -> Vec<NodeId> {
         let image = self.cluster.newest_image();
         let voters = image.members.iter().filter(|m| m.seat == QuorumRole::Voter);
         voters.map(|member| member.node).collect()
     }
 
-    pub(super) fn has_quorum_without(&self, nodes: &[i32]) -> bool {
+    pub(super) fn has_quorum_without(&self, nodes: &[NodeId]) -> bool {
         let voters = self.voters();
-        let stays = |voter: &&i32| self.cluster.is_up(**voter) && !nodes.contains(voter);
+        let stays = |voter: &&NodeId| self.cluster.is_up(**voter) && !nodes.contains(voter);
         2 * voters.iter().filter(stays).count() > voters.len()
     }
 
-    pub(super) fn nodes_except(&self, excluded: &[i32]) -> Vec<i32> {
+    pub(super) fn nodes_except(&self, excluded: &[NodeId]) -> Vec<NodeId> {
         let mut nodes = self.cluster.nodes();
         nodes.retain(|node| !excluded.contains(node));
         nodes

@@ -26,6 +26,7 @@ use millrace_engine::api::EngineConfig;
 use millrace_meta::PartitionMeta;
 use millrace_rt as rt;
 use millrace_rt::sim::{Between, CrashPolicy, Sim, SimConfig};
+use millrace_types::node_id::NodeId;
 use std::rc::Rc;
 use std::time::Duration;
 use workload::{Topic, TopicSettings};
@@ -72,13 +73,13 @@ fn run_episodes(seed: u64, episodes: &[Episode], tier: Option<Tier>) -> ClusterO
     let sim = Sim::new(seed, config);
     let nodes = rng.between(NODES_MIN as u64, NODES_MAX as u64) as i32;
     let voters = if nodes >= 5 { rng.pick(&[3, 5]) } else { 3 };
-    let founders: Vec<i32> = (1..=voters).collect();
+    let founders: Vec<NodeId> = (1..=voters).map(NodeId).collect();
     let cluster = Cluster::of(&sim, &founders)
         .with_write_through(write_through)
         .with_tier(tier)
         .with_settings(SETTINGS)
         .with_adjusted_config(adjust_config);
-    for observer in voters + 1..=nodes {
+    for observer in (voters + 1..=nodes).map(NodeId) {
         cluster.add(observer, &founders);
     }
     let topics = TOPICS.map(|name| Topic::new(name, TopicSettings::draw(&mut rng)));

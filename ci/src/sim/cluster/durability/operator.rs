@@ -8,6 +8,7 @@ use crate::sim::cluster::nodes::machine;
 use crate::sim::invariants::{Check, Violation};
 use millrace_engine::api::{ClusterRequest, ClusterResponse};
 use millrace_meta::operations::BalancerSettings;
+use millrace_types::node_id::NodeId;
 use millrace_wire::config_codes::{operation, resource};
 use millrace_wire::delete_records::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
@@ -49,7 +50,7 @@ impl Run {
     }
 
     /// Runs a command that must lose nothing. The node `slow` has slow links.
-    pub(super) async fn planned_operation(&mut self, topic: &Topic, slow: i32) -> Check {
+    pub(super) async fn planned_operation(&mut self, topic: &Topic, slow: NodeId) -> Check {
         let node = self.rng.pick(&self.partition(topic).replicas);
         let nodes = self.cluster.nodes().len();
         match self.rng.below(8) {
@@ -95,7 +96,7 @@ impl Run {
         Ok(())
     }
 
-    fn any_running_node(&mut self) -> Option<i32> {
+    fn any_running_node(&mut self) -> Option<NodeId> {
         let nodes = self.shuffled(self.cluster.nodes());
         nodes.into_iter().find(|node| self.cluster.is_up(*node))
     }
@@ -172,15 +173,15 @@ impl Run {
         self.request(ClusterRequest::DeleteSpares).await.map(drop)
     }
 
-    async fn add_node(&mut self) -> Result<i32, Violation> {
-        let node = self.machines.all.last().expect("nodes have run") + 1;
+    async fn add_node(&mut self) -> Result<NodeId, Violation> {
+        let node = NodeId(self.machines.all.last().expect("nodes have run").0 + 1);
         self.cluster.add(node, &self.cluster.nodes());
         self.start(&[node]).await?;
         Ok(node)
     }
 
     /// Begins to remove a node, or to replace it by a new one.
-    pub(super) async fn begin_removal(&mut self, node: i32) -> Check {
+    pub(super) async fn begin_removal(&mut self, node: NodeId) -> Check {
         let nodes = self.cluster.nodes().len();
         let is_replaced = nodes == NODES_MIN || nodes < NODES_MAX && self.rng.one_in(4);
         let successor = if is_replaced {
@@ -195,7 +196,7 @@ impl Run {
     }
 
     /// A removal may wait for a suspect, provided that it says so. The operator then repairs that node's links.
-    async fn await_removal(&self, node: i32, slow: i32) -> Check {
+    async fn await_removal(&self, node: NodeId, slow: NodeId) -> Check {
         let suspect = format!("node {slow} is unfit");
         let is_suspect_named = async || {
             let progress = admin::progress(&self.cluster).await.unwrap_or_default();
@@ -215,7 +216,7 @@ impl Run {
             .await
     }
 
-    fn is_removed(&self, node: i32) -> bool {
+    fn is_removed(&self, node: NodeId) -> bool {
         self.cluster
             .newest_image()
             .operations
@@ -224,14 +225,14 @@ impl Run {
     }
 
     /// One round of `remove --accept-data-loss`. Returns whether the node is removed.
-    pub(super) async fn accept_data_loss(&self, node: i32) -> bool {
+    pub(super) async fn accept_data_loss(&self, node: NodeId) -> bool {
         self.request(ClusterRequest::AcceptDataLoss { node })
             .await
             .is_ok()
             && self.is_removed(node)
     }
 
-    pub(super) async fn complete_forced_removal(&mut self, node: i32) -> Check {
+    pub(super) async fn complete_forced_removal(&mut self, node: NodeId) -> Check {
         self.until("a forced removal does not complete", async || {
             self.unblock_leaders(node).await;
             self.accept_data_loss(node).await
@@ -242,7 +243,7 @@ impl Run {
 
     /// A restarted leader waits for a dead member of a minimal ISR, even with `--accept-data-loss`. Its warning says to lower
     /// `min.insync.replicas`.
-    async fn unblock_leaders(&self, dead: i32) {
+    async fn unblock_leaders(&self, dead: NodeId) {
         for topic in &self.topics {
             let partition = self.partition(topic);
             let may_wait = self.cluster.is_up(partition.leader) && partition.isr.contains(&dead);
@@ -273,7 +274,7 @@ impl Run {
         }
     }
 
-    async fn retire(&mut self, node: i32) -> Check {
+    async fn retire(&mut self, node: NodeId) -> Check {
         self.stop(&[node]).await?;
         self.cluster.remove(node);
         self.cluster.replace_seed(node);
@@ -281,7 +282,7 @@ impl Run {
     }
 
     /// Runs `cluster recover --write` on the stopped survivor with the most recent metadata, and returns that node.
-    pub(super) async fn recover_quorum(&self, survivors: &[i32]) -> Result<i32, Violation> {
+    pub(super) async fn recover_quorum(&self, survivors: &[NodeId]) -> Result<NodeId, Violation> {
         let (sim, dir) = (&self.cluster.sim, Path::new("/data"));
         let mut found = Vec::new();
         for node in survivors {
@@ -296,7 +297,7 @@ impl Run {
             .max_by_key(|stored| (stored.term, stored.image.version));
         let newest = newest.ok_or_else(|| failed("no survivor has metadata"))?;
         let node = newest.node_id;
-        tracing::info!(node, "run: recovering the quorum");
+        tracing::info!(%node, "run: recovering the quorum");
         let writing = async move { millrace_meta::quorum_recovery::recover(dir, &newest).await };
         let written = sim.spawn_on(machine(node), writing).outcome().await;
         written.expect("the machine runs").map_err(failed)?;

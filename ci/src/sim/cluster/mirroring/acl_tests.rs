@@ -11,6 +11,7 @@ use millrace_meta::Command;
 use millrace_meta::access::{Acl, Operation, Pattern, Resource};
 use millrace_meta::mirrors::MirrorSpec;
 use millrace_rt::sim::CrashPolicy;
+use millrace_types::node_id::NodeId;
 use serde_json::json;
 use std::collections::BTreeSet;
 
@@ -44,7 +45,7 @@ impl Run {
 
     async fn add_acls(&self, acls: &[&str]) {
         let (add, remove) = (acls.iter().map(acl).collect(), Vec::new());
-        let metadata = self.cluster.broker(1).metadata;
+        let metadata = self.cluster.broker(NodeId(1)).metadata;
         metadata
             .propose(Command::ChangeAcls { add, remove })
             .await

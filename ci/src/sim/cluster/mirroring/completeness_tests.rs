@@ -7,12 +7,13 @@ use super::operator::{self, eventually};
 use super::tests::simulate;
 use super::workload::{OUTPUT, STATE};
 use millrace_meta::Command;
+use millrace_types::node_id::NodeId;
 use serde_json::json;
 
 impl Run {
     pub(super) async fn delete_topic(&self, name: &str) {
         let id = self.cluster.newest_image().topic(name).unwrap().id;
-        let metadata = self.cluster.broker(1).metadata;
+        let metadata = self.cluster.broker(NodeId(1)).metadata;
         metadata.propose(Command::DeleteTopic { id }).await.unwrap();
     }
 

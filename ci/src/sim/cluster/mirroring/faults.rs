@@ -100,7 +100,7 @@ impl Run {
     pub async fn fault_here(&self, rng: &mut Rng) -> Check {
         let (cluster, kind) = (&self.cluster, rng.below(8));
         let (node, other) = (rng.pick(&cluster.nodes()), rng.pick(&cluster.nodes()));
-        tracing::info!(kind, node, other, "run: a fault begins");
+        tracing::info!(kind, %node, %other, "run: a fault begins");
         let is_replicated = || {
             let image = cluster.newest_image();
             image.topics().all(|topic| {

@@ -15,6 +15,7 @@ use millrace_meta::mirrors::MirrorSpec;
 use millrace_meta::{Command, ConfigEdit, FeatureLevel};
 use millrace_rt::sim::{CrashPolicy, Sim, SimConfig};
 use millrace_rt::{self as rt, Mono};
+use millrace_types::node_id::NodeId;
 use millrace_types::{LeaderEpoch, Offset, PartitionId, TopicId};
 use millrace_wire::ErrorCode;
 use serde_json::json;
@@ -265,7 +266,7 @@ fn failed_check_changes_nothing() {
 fn mirror_needs_its_feature_level() {
     Sim::new(1, SimConfig::default()).block_on(async {
         let run = Run::new(1, None);
-        run.cluster.limit_feature_level(1, FeatureLevel::V5);
+        run.cluster.limit_feature_level(NodeId(1), FeatureLevel::V5);
         run.start().await.unwrap();
         let error = operator::create(&run.cluster, &operator::spec())
             .await
@@ -279,7 +280,7 @@ fn partitions_and_settings_follow_only_the_source() {
     simulate(async |run| {
         run.mirror().await;
         let (metadata, id) = (
-            run.cluster.broker(1).metadata,
+            run.cluster.broker(NodeId(1)).metadata,
             run.cluster.newest_image().topic(OUTPUT).unwrap().id,
         );
         let set = |name: &str, value: &str| Command::SetTopicConfig {
@@ -450,10 +451,10 @@ fn consumer_that_is_ahead_of_the_copy_waits_and_is_truncated_only_by_a_failover(
 #[test]
 fn source_batches_are_no_duplicates_of_a_local_producer_with_the_same_id() {
     simulate(async |run| {
-        let metadata = run.cluster.broker(1).metadata;
+        let metadata = run.cluster.broker(NodeId(1)).metadata;
         metadata
             .propose(Command::AllocateProducerIds {
-                node: 1,
+                node: NodeId(1),
                 count: 1_000,
             })
             .await
@@ -466,7 +467,7 @@ fn source_batches_are_no_duplicates_of_a_local_producer_with_the_same_id() {
         assert_eq!(client.produce(0, (7, 0)).await, end);
         // A follower has kept the source's batches of the producer.
         let leader = run.cluster.partition(OUTPUT, 0).unwrap().leader;
-        run.cluster.lead(OUTPUT, 0, leader % 3 + 1).await;
+        run.cluster.lead(OUTPUT, 0, NodeId(leader.0 % 3 + 1)).await;
         assert_eq!(client.produce(0, (7, 0)).await, end);
         assert_eq!(client.produce(0, (7, 1)).await, end + 1);
     });
@@ -480,7 +481,7 @@ fn deleted_mirror_topic_is_copied_again() {
         run.await_group(GroupState::Ready).await;
         let id = run.cluster.newest_image().topic(OUTPUT).unwrap().id;
         run.cluster
-            .broker(1)
+            .broker(NodeId(1))
             .metadata
             .propose(Command::DeleteTopic { id })
             .await

@@ -8,6 +8,7 @@ use crate::sim::run_plan::{CorruptionKind, CorruptionTarget};
 use millrace_meta::PartitionMeta;
 use millrace_rt as rt;
 use millrace_rt::sim::CrashPolicy;
+use millrace_types::node_id::NodeId;
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
@@ -57,7 +58,7 @@ pub struct Episodes<'a> {
     /// In the order of [`Cleanup::ALL`].
     topics: [Workload; 3],
     /// Nodes whose current disk was corrupted on purpose.
-    corrupted: BTreeSet<i32>,
+    corrupted: BTreeSet<NodeId>,
     pub crashes: u64,
 }
 
@@ -244,7 +245,7 @@ impl<'a> Episodes<'a> {
             false,
             &FileSnapshots::new(),
         ) {
-            tracing::info!(node, what = done.what, "corruption");
+            tracing::info!(%node, what = done.what, "corruption");
             self.corrupted.insert(node);
         }
         if let Err(why) = self.cluster.start_all().await {
@@ -451,7 +452,7 @@ impl<'a> Episodes<'a> {
         started.map_err(|why| Violation::new("a node starts again", why))
     }
 
-    async fn elect(&self, cleanup: Cleanup, node: i32) -> Check {
+    async fn elect(&self, cleanup: Cleanup, node: NodeId) -> Check {
         let elected = rt::timeout(
             CONVERGENCE_TIMEOUT,
             self.cluster.lead(cleanup.topic(), 0, node),
@@ -460,7 +461,7 @@ impl<'a> Episodes<'a> {
         elected.ok_or_else(|| liveness::stuck(&format!("node {node} is not elected")))
     }
 
-    fn kill(&mut self, node: i32) {
+    fn kill(&mut self, node: NodeId) {
         self.crashes += 1;
         self.cluster
             .kill(node, CrashPolicy::KINDS[self.below(4) as usize]);
@@ -472,12 +473,12 @@ impl<'a> Episodes<'a> {
         }
     }
 
-    fn replace_disk(&mut self, node: i32) {
+    fn replace_disk(&mut self, node: NodeId) {
         self.cluster.take_disk(node);
         self.corrupted.remove(&node);
     }
 
-    fn slow_links(&self, node: i32, latency: Duration) {
+    fn slow_links(&self, node: NodeId, latency: Duration) {
         for other in self
             .cluster
             .nodes()
@@ -491,7 +492,7 @@ impl<'a> Episodes<'a> {
         }
     }
 
-    fn heal_links(&self, node: i32) {
+    fn heal_links(&self, node: NodeId) {
         for other in self.cluster.nodes() {
             self.cluster.sim.net().heal(machine(node), machine(other));
         }
@@ -502,7 +503,7 @@ impl<'a> Episodes<'a> {
         partition.expect("the topic exists, and a node runs")
     }
 
-    fn any_replica(&self) -> i32 {
+    fn any_replica(&self) -> NodeId {
         let replicas = self.partition(Cleanup::OnRequest).replicas;
         replicas[self.below(replicas.len() as u64) as usize]
     }

@@ -5,10 +5,11 @@ use crate::sim::cluster::nodes::{Cluster, client_address, machine};
 use crate::sim::wire::Conn;
 use millrace_rt::{self as rt, Class};
 use millrace_types::limits::PENDING_ACKS_PER_PARTITION_MAX;
+use millrace_types::node_id::NodeId;
 use std::time::Duration;
 
 /// Creates a partition 0 whose high watermark is stuck, and a healthy partition 1. Returns the leader of both.
-async fn stall_partition(cluster: &Cluster) -> i32 {
+async fn stall_partition(cluster: &Cluster) -> NodeId {
     let [controller, leader, hung] = start(cluster).await;
     create(cluster, &[&[leader, hung], &[leader, controller]], 2).await;
     // The follower still sends heartbeats to the controller, so writes are not rejected for too few replicas.

@@ -5,6 +5,7 @@ use crate::sim::cluster::nodes::{PEER_PORT, address, machine};
 use millrace_engine::api::{Broker, ClusterConfig, EngineConfig, Mailboxes, OnFatal};
 use millrace_rt as rt;
 use millrace_rt::sim::CrashPolicy;
+use millrace_types::node_id::NodeId;
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -13,12 +14,12 @@ use std::time::Duration;
 fn partitioned_seeds_bootstrap_one_cluster() {
     assert_holds(async |cluster| {
         let net = cluster.sim.net();
-        net.partition(machine(1), machine(2));
-        net.partition(machine(1), machine(3));
+        net.partition(machine(NodeId(1)), machine(NodeId(2)));
+        net.partition(machine(NodeId(1)), machine(NodeId(3)));
         let starting = start_in_background(cluster);
         sleep_ms(15_000).await;
-        net.heal(machine(1), machine(2));
-        net.heal(machine(1), machine(3));
+        net.heal(machine(NodeId(1)), machine(NodeId(2)));
+        net.heal(machine(NodeId(1)), machine(NodeId(3)));
         starting.await?;
         let images = cluster.images();
         let ids: BTreeSet<&String> = images.iter().map(|image| &image.cluster_id).collect();
@@ -29,10 +30,10 @@ fn partitioned_seeds_bootstrap_one_cluster() {
 #[test]
 fn single_node_with_seeds_of_another_cluster_does_not_start() {
     assert_holds(async |cluster| {
-        cluster.add(4, &[]);
+        cluster.add(NodeId(4), &[]);
         cluster.start_all().await.unwrap();
-        cluster.stop(4).await.unwrap();
-        cluster.add(4, &[1]);
+        cluster.stop(NodeId(4)).await.unwrap();
+        cluster.add(NodeId(4), &[NodeId(1)]);
         let error = cluster
             .start_all()
             .await
@@ -40,10 +41,10 @@ fn single_node_with_seeds_of_another_cluster_does_not_start() {
             .ok_or("the node serves its own cluster")?;
         assert!(error.contains("empty --data-dir"), "{error}");
         // A member of a larger cluster keeps running.
-        cluster.add(4, &[]);
+        cluster.add(NodeId(4), &[]);
         cluster.start_all().await.unwrap();
-        cluster.stop(3).await.unwrap();
-        cluster.add(3, &[4]);
+        cluster.stop(NodeId(3)).await.unwrap();
+        cluster.add(NodeId(3), &[NodeId(4)]);
         cluster.start_all().await.unwrap();
         Ok(())
     });
@@ -96,13 +97,13 @@ fn single_node_at_the_address_of_a_member_stops() {
 #[test]
 fn two_node_cluster_survives_the_loss_of_the_second_disk() {
     assert_holds_with(&[], async |cluster| {
-        cluster.add(1, &[]);
+        cluster.add(NodeId(1), &[]);
         cluster.start_all().await.unwrap();
-        cluster.add(2, &[1]);
+        cluster.add(NodeId(2), &[NodeId(1)]);
         cluster.start_all().await.unwrap();
         sleep_ms(1_000).await;
-        cluster.kill(2, CrashPolicy::POWER_LOST);
-        cluster.take_disk(2);
+        cluster.kill(NodeId(2), CrashPolicy::POWER_LOST);
+        cluster.take_disk(NodeId(2));
         let started = rt::timeout(Duration::from_secs(20), cluster.start_all()).await;
         started.ok_or("the quorum is lost")?.unwrap();
         Ok(())

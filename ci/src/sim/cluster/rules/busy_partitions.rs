@@ -8,6 +8,7 @@ use crate::sim::wire::Conn;
 use millrace_meta::PartitionMeta;
 use millrace_rt::sim::{Between, Sim, SimConfig};
 use millrace_rt::{self as rt, Class, Mono};
+use millrace_types::node_id::NodeId;
 use millrace_wire::elect_leaders::ElectLeadersRequest;
 use millrace_wire::produce::PartitionProduceData;
 use std::cell::{Cell, RefCell};
@@ -50,7 +51,7 @@ fn partitions(cluster: &Cluster) -> Vec<PartitionMeta> {
 }
 
 impl Load {
-    async fn produce(self: Rc<Self>, node: i32) {
+    async fn produce(self: Rc<Self>, node: NodeId) {
         while !self.is_done.get() {
             self.send(node).await;
             let due = rt::now() + PAUSE;
@@ -61,7 +62,7 @@ impl Load {
         }
     }
 
-    async fn send(&self, node: i32) {
+    async fn send(&self, node: NodeId) {
         let mut batch = batch_of((-1, -1), 10);
         batch.producer_epoch = -1;
         let mut request = produce_request(0, batch);
@@ -108,7 +109,8 @@ impl Load {
             if cluster.newest_image().version > version {
                 let after = partitions(cluster);
                 for (old, new) in before.iter().zip(&after) {
-                    let has_left = |node: &&i32| cluster.is_up(**node) && !new.isr.contains(node);
+                    let has_left =
+                        |node: &&NodeId| cluster.is_up(**node) && !new.isr.contains(node);
                     shrinks += old.isr.iter().filter(has_left).count();
                 }
                 (version, before) = (cluster.newest_image().version, after);
@@ -119,7 +121,7 @@ impl Load {
     }
 
     /// Restarts a node, and gives it its partitions back by a preferred election.
-    async fn restart(&self, node: i32) {
+    async fn restart(&self, node: NodeId) {
         let cluster = &self.cluster;
         self.begin_burst().await;
         cluster.stop(node).await.unwrap();
@@ -159,9 +161,9 @@ fn check_rolling_restart(count: usize, shards: usize, acks: i16, min_isr: usize)
         .for_each(|node| cluster.set_shards(*node, shards));
     sim.block_on(async {
         start(&cluster).await;
-        let orders: [&[i32]; 3] = [&[1, 2, 3], &[2, 3, 1], &[3, 1, 2]];
+        let orders: [&[NodeId]; 3] = [&NODES, &[2, 3, 1].map(NodeId), &[3, 1, 2].map(NodeId)];
         let assignment: Vec<_> = orders.into_iter().cycle().take(count).collect();
-        create_via(1, &assignment, min_isr).await;
+        create_via(NodeId(1), &assignment, min_isr).await;
         rt::sleep(PAUSE).await;
         let load = Rc::new(Load {
             cluster: cluster.clone(),

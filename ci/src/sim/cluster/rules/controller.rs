@@ -4,14 +4,15 @@ use super::scenario::*;
 use crate::sim::cluster::nodes::{Cluster, machine};
 use millrace_rt as rt;
 use millrace_rt::sim::CrashPolicy;
+use millrace_types::node_id::NodeId;
 use std::time::Duration;
 
 /// Checks that another node leads partition 0 within a second.
-async fn fails_over_from(cluster: &Cluster, old: i32) -> ScenarioResult {
+async fn fails_over_from(cluster: &Cluster, old: NodeId) -> ScenarioResult {
     let began = rt::now();
     assert!(
         cluster
-            .until(|| ![old, -1].contains(&partition(cluster).leader))
+            .until(|| ![old, NodeId::NONE].contains(&partition(cluster).leader))
             .await
     );
     let took = rt::now() - began;
@@ -61,18 +62,18 @@ fn heartbeat_of_a_new_incarnation_fences_the_old_one() {
 fn paused_controller_gives_other_nodes_a_full_session() {
     assert_holds_with(&[], async |cluster| {
         // The only voter stays the controller, however long it is paused.
-        cluster.add(1, &[]);
+        cluster.add(NodeId(1), &[]);
         cluster.start_all().await.unwrap();
-        cluster.add(2, &[1]);
+        cluster.add(NodeId(2), &[NodeId(1)]);
         cluster.start_all().await.unwrap();
-        create(cluster, &[&[2, 1]], 1).await;
+        create(cluster, &[&[NodeId(2), NodeId(1)]], 1).await;
         sleep_ms(500).await;
         let before = partition(cluster);
-        cluster.sim.freeze(machine(2));
+        cluster.sim.freeze(machine(NodeId(2)));
         sleep_ms(10).await;
-        cluster.sim.freeze(machine(1));
+        cluster.sim.freeze(machine(NodeId(1)));
         sleep_ms(5_000).await;
-        cluster.sim.thaw(machine(1));
+        cluster.sim.thaw(machine(NodeId(1)));
         sleep_ms(1_000).await;
         let after = partition(cluster);
         ensure(
@@ -80,7 +81,11 @@ fn paused_controller_gives_other_nodes_a_full_session() {
             format!("the pause changed the partition to {after:?}"),
         )?;
         // A node that stays silent is still fenced.
-        assert!(cluster.until(|| partition(cluster).leader == 1).await);
+        assert!(
+            cluster
+                .until(|| partition(cluster).leader == NodeId(1))
+                .await
+        );
         Ok(())
     });
 }

@@ -10,6 +10,7 @@ use millrace_meta::{Command, ConfigEdit};
 use millrace_records::BatchHeader;
 use millrace_rt as rt;
 use millrace_rt::sim::CrashPolicy;
+use millrace_types::node_id::NodeId;
 use millrace_wire::batch::BatchBuilder;
 use millrace_wire::compress::Compression;
 use millrace_wire::record::Record;
@@ -22,7 +23,7 @@ const PARTITION_DIR: &str = "/data/topics/t-0";
 pub(super) const DISCARDED: &str = "/data/set-aside/discarded";
 pub(super) const UNCOMMITTED: &str = "/data/set-aside/uncommitted";
 
-fn logs(cluster: &Cluster, node: i32, dir: &str) -> BTreeMap<PathBuf, Vec<u8>> {
+fn logs(cluster: &Cluster, node: NodeId, dir: &str) -> BTreeMap<PathBuf, Vec<u8>> {
     let disk = cluster.sim.disk_of(machine(node));
     let is_log =
         |path: &PathBuf| path.starts_with(dir) && path.extension().is_some_and(|e| e == "log");
@@ -32,7 +33,7 @@ fn logs(cluster: &Cluster, node: i32, dir: &str) -> BTreeMap<PathBuf, Vec<u8>> {
         .collect()
 }
 
-fn segment(cluster: &Cluster, node: i32, index: usize) -> PathBuf {
+fn segment(cluster: &Cluster, node: NodeId, index: usize) -> PathBuf {
     logs(cluster, node, PARTITION_DIR)
         .into_keys()
         .nth(index)
@@ -40,7 +41,7 @@ fn segment(cluster: &Cluster, node: i32, index: usize) -> PathBuf {
 }
 
 /// The base offsets of the batches that are set aside in `dir`.
-pub fn set_aside(cluster: &Cluster, node: i32, dir: &str) -> Vec<i64> {
+pub fn set_aside(cluster: &Cluster, node: NodeId, dir: &str) -> Vec<i64> {
     let mut offsets = Vec::new();
     for content in logs(cluster, node, dir).values() {
         let mut rest = &content[..];
@@ -54,11 +55,11 @@ pub fn set_aside(cluster: &Cluster, node: i32, dir: &str) -> Vec<i64> {
     offsets
 }
 
-fn flip(cluster: &Cluster, node: i32, path: &Path, byte: u64) {
+fn flip(cluster: &Cluster, node: NodeId, path: &Path, byte: u64) {
     cluster.sim.disk_of(machine(node)).flip_bit(path, byte, 0);
 }
 
-async fn remove(cluster: &Cluster, node: i32, path: PathBuf) {
+async fn remove(cluster: &Cluster, node: NodeId, path: PathBuf) {
     let remove = async move { rt::fs::remove_file(&path).await.unwrap() };
     cluster
         .sim
@@ -68,7 +69,7 @@ async fn remove(cluster: &Cluster, node: i32, path: PathBuf) {
         .unwrap();
 }
 
-pub(super) async fn configure(cluster: &Cluster, via: i32, name: &str, value: &str) {
+pub(super) async fn configure(cluster: &Cluster, via: NodeId, name: &str, value: &str) {
     let broker = cluster.broker(via);
     let id = broker.image().topic(TOPIC).unwrap().id;
     let edit = ConfigEdit::set([(name.to_string(), Some(value.to_string()))]);
@@ -82,7 +83,7 @@ pub(super) async fn configure(cluster: &Cluster, via: i32, name: &str, value: &s
 }
 
 /// Writes four segments, and restarts the replicas so that they read from disk.
-async fn fill(cluster: &Cluster, replicas: &[i32], min_isr: usize) -> Client {
+async fn fill(cluster: &Cluster, replicas: &[NodeId], min_isr: usize) -> Client {
     let mut client = create(cluster, &[replicas], min_isr).await;
     configure(cluster, replicas[0], "internal.segment.bytes", "10000").await;
     for sequence in 1..BATCHES {
@@ -98,7 +99,7 @@ async fn fill(cluster: &Cluster, replicas: &[i32], min_isr: usize) -> Client {
 }
 
 /// Corrupts two replicas, and requires that each serves every batch from its original files.
-fn check_repair(corrupt: impl AsyncFn(&Cluster, i32, i32)) {
+fn check_repair(corrupt: impl AsyncFn(&Cluster, NodeId, NodeId)) {
     simulate(async |cluster| {
         let [_, a, b] = start(cluster).await;
         fill(cluster, &[a, b], 2).await;
@@ -211,7 +212,7 @@ fn batch_after_a_gap_is_repaired_from_an_uncompacted_replica() {
     });
 }
 
-fn spoil(cluster: &Cluster, node: i32, path: &Path, byte: u64) {
+fn spoil(cluster: &Cluster, node: NodeId, path: &Path, byte: u64) {
     cluster
         .sim
         .disk_of(machine(node))
@@ -328,14 +329,18 @@ fn spare_repairs_its_leader_before_it_is_deleted() {
 }
 
 /// Elects a replica that lacks offsets 1 and 2. Returns the stopped node that has them.
-pub(super) async fn elect_shorter_log(cluster: &Cluster) -> i32 {
+pub(super) async fn elect_shorter_log(cluster: &Cluster) -> NodeId {
     let [controller, a, b] = start(cluster).await;
     let mut client = create(cluster, &[&[a, b]], 1).await;
     cluster.sim.net().partition(machine(a), machine(b));
     client.produce(0, (1, 1)).await;
     client.produce(0, (1, 2)).await;
     cluster.kill(a, CrashPolicy::Process);
-    assert!(cluster.until(|| partition(cluster).leader < 0).await);
+    assert!(
+        cluster
+            .until(|| partition(cluster).leader == NodeId::NONE)
+            .await
+    );
     assert_eq!(client.elect_unclean(controller, 0).await, 0);
     assert_eq!(client.produce(0, (2, 0)).await, 1);
     cluster.sim.net().heal(machine(a), machine(b));
@@ -358,7 +363,7 @@ fn records_lost_in_an_unclean_election_are_set_aside() {
 }
 
 /// Fills a directory below `set-aside/` to over a tenth of the disk.
-pub(super) fn fill_area(cluster: &Cluster, node: i32, area: &str) {
+pub(super) fn fill_area(cluster: &Cluster, node: NodeId, area: &str) {
     let disk = cluster.sim.disk_of(machine(node));
     disk.set_capacity(1 << 30);
     // Hard links fill the area without taking memory.
@@ -387,7 +392,7 @@ fn replica_keeps_records_that_cannot_be_set_aside_until_an_operator_decides() {
 }
 
 /// Makes a former leader truncate offset 1, which is in the same segment as offset 0. Returns that node.
-async fn truncate_uncommitted(cluster: &Cluster) -> i32 {
+async fn truncate_uncommitted(cluster: &Cluster) -> NodeId {
     let [_, a, b] = start(cluster).await;
     let mut client = create(cluster, &[&[a, b]], 1).await;
     cluster.sim.net().partition(machine(a), machine(b));

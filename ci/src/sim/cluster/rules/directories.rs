@@ -6,6 +6,7 @@ use crate::sim::cluster::nodes::{Cluster, NODES, joining_options, machine};
 use millrace_engine::api::locate;
 use millrace_rt as rt;
 use millrace_rt::sim::CrashPolicy;
+use millrace_types::node_id::NodeId;
 use millrace_wire::delete_topics::DeleteTopicsRequest;
 use std::path::Path;
 
@@ -64,7 +65,7 @@ fn disk_is_replaced_while_the_whole_cluster_restarts() {
         cluster.add(replaced, &[first]);
         let replacement = start_in_background(cluster);
         sleep_ms(500).await;
-        let start_after = async |(node, delay_ms, seeds): (i32, u64, &Vec<i32>)| {
+        let start_after = async |(node, delay_ms, seeds): (NodeId, u64, &Vec<NodeId>)| {
             sleep_ms(delay_ms).await;
             cluster.start_only(node, seeds).await.unwrap();
         };
@@ -80,16 +81,20 @@ fn disk_is_replaced_while_the_whole_cluster_restarts() {
 }
 
 /// Lets a new node ask the cluster for a node ID, which makes its directory ID known.
-async fn request_node_id(cluster: &Cluster) -> i32 {
-    let options = joining_options(&cluster.sim, 4);
+async fn request_node_id(cluster: &Cluster) -> NodeId {
+    let options = joining_options(&cluster.sim, NodeId(4));
     let request = async move {
         let dir = Path::new("/data");
         rt::fs::create_dir_all(dir).await?;
         rt::fs::sync_dir(Path::new("/")).await?;
         locate(dir, &options, None).await
     };
-    let assigned = cluster.sim.spawn_on(machine(4), request).outcome().await;
-    assigned.expect("the machine runs").unwrap().node_id.0
+    let assigned = cluster
+        .sim
+        .spawn_on(machine(NodeId(4)), request)
+        .outcome()
+        .await;
+    assigned.expect("the machine runs").unwrap().node_id
 }
 
 #[test]
@@ -97,7 +102,7 @@ fn directory_id_survives_a_power_loss_while_joining() {
     assert_holds(async |cluster| {
         start(cluster).await;
         let first = request_node_id(cluster).await;
-        cluster.kill(4, CrashPolicy::POWER_LOST);
+        cluster.kill(NodeId(4), CrashPolicy::POWER_LOST);
         sleep_ms(500).await;
         let second = request_node_id(cluster).await;
         ensure(

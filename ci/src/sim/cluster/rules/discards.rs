@@ -12,6 +12,7 @@ use millrace_meta::FeatureLevel;
 use millrace_meta::operations::BalancerSettings;
 use millrace_rt::sim::CrashPolicy;
 use millrace_rt::{self as rt, Class};
+use millrace_types::node_id::NodeId;
 use millrace_types::{Offset, PartitionId};
 use millrace_wire::alter_replica_log_dirs::{
     AlterReplicaLogDir, AlterReplicaLogDirTopic, AlterReplicaLogDirsRequest,
@@ -40,7 +41,7 @@ async fn produce_and_delete(cluster: &Cluster, sequences: Range<i32>, start: i64
 }
 
 /// Starts the stopped nodes, and returns the offsets that `node` has set aside when it is back in the ISR.
-async fn rejoin(cluster: &Cluster, node: i32) -> Vec<i64> {
+async fn rejoin(cluster: &Cluster, node: NodeId) -> Vec<i64> {
     cluster.start_all().await.unwrap();
     assert!(
         cluster
@@ -60,7 +61,7 @@ fn without_inherited_epochs(cluster: &Cluster) {
 }
 
 /// Replaces the leader of partition 0 with a new replica.
-async fn replace_leader(cluster: &Cluster, stopped: i32) {
+async fn replace_leader(cluster: &Cluster, stopped: NodeId) {
     let old = partition(cluster).leader;
     let new = NODES
         .into_iter()
@@ -153,7 +154,7 @@ fn diverged_spare_outlasts_the_deletion_of_its_offsets() {
 
 /// Moves partition 0 from `old` to `new` without a handover, and leaves the two disconnected. Only `old` has offset 1, which it has
 /// acknowledged, and offset 2, which it has not.
-async fn diverge(cluster: &Cluster, old: i32, new: i32) {
+async fn diverge(cluster: &Cluster, old: NodeId, new: NodeId) {
     cluster.sim.net().partition(machine(old), machine(new));
     assert_eq!(produce_to(old, (1, 1), 1).await, Ok(1));
     let waiting = rt::spawn_joined(Class::Background, produce_to(old, (1, 2), -1));
@@ -167,7 +168,7 @@ async fn diverge(cluster: &Cluster, old: i32, new: i32) {
 }
 
 /// Runs a scenario with the former leader and the leader after [`diverge`].
-fn with_diverged_leader(scenario: impl AsyncFn(&Cluster, i32, i32)) {
+fn with_diverged_leader(scenario: impl AsyncFn(&Cluster, NodeId, NodeId)) {
     simulate(async |cluster| {
         let cluster = &without_rebalance(cluster);
         let [_, old, new] = start(cluster).await;
@@ -274,7 +275,7 @@ fn follower_with_lost_committed_records_rejoins_with_an_empty_directory() {
 }
 
 /// Starts nodes with one shard, so that two of them share one stream in each direction.
-async fn start_with_one_shard(cluster: &Cluster) -> [i32; 3] {
+async fn start_with_one_shard(cluster: &Cluster) -> [NodeId; 3] {
     NODES.iter().for_each(|node| cluster.set_shards(*node, 1));
     start(cluster).await
 }
@@ -343,7 +344,7 @@ fn follower_does_not_wait_for_the_check_of_a_large_spare() {
     });
 }
 
-async fn start_with_two_disks(cluster: &Cluster) -> [i32; 3] {
+async fn start_with_two_disks(cluster: &Cluster) -> [NodeId; 3] {
     for node in NODES {
         cluster
             .sim
@@ -355,7 +356,7 @@ async fn start_with_two_disks(cluster: &Cluster) -> [i32; 3] {
 }
 
 /// Puts partition 0 on the node's second disk, and partition 1 on its first.
-async fn separate_partitions(node: i32) {
+async fn separate_partitions(node: NodeId) {
     let dirs = [(SECOND_DISK, 0), ("/data", 1)].map(|(path, index)| AlterReplicaLogDir {
         path: path.into(),
         topics: vec![AlterReplicaLogDirTopic {

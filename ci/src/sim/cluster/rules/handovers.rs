@@ -6,6 +6,7 @@ use crate::sim::cluster::nodes::{ADDRESSES, Cluster, machine};
 use millrace_base::injected_bug::InjectedBug;
 use millrace_rt::sim::CrashPolicy;
 use millrace_rt::{self as rt, Class};
+use millrace_types::node_id::NodeId;
 use millrace_wire::ErrorCode;
 use millrace_wire::elect_leaders::ElectLeadersRequest;
 use std::cell::Cell;
@@ -19,7 +20,7 @@ pub(super) fn without_rebalance(cluster: &Cluster) -> Cluster {
         .with_settings(&[("auto.leader.rebalance.enable", "false")])
 }
 
-pub(super) fn slow_link(cluster: &Cluster, a: i32, b: i32, ms: u64) {
+pub(super) fn slow_link(cluster: &Cluster, a: NodeId, b: NodeId, ms: u64) {
     cluster
         .sim
         .net()
@@ -27,7 +28,7 @@ pub(super) fn slow_link(cluster: &Cluster, a: i32, b: i32, ms: u64) {
 }
 
 /// Requests the preferred leader of the only partition, and returns the error code.
-async fn elect_preferred(via: i32) -> i16 {
+async fn elect_preferred(via: NodeId) -> i16 {
     let request = ElectLeadersRequest {
         election_type: 0,
         topic_partitions: None,
@@ -183,7 +184,7 @@ fn second_handover_waits_for_the_records_of_the_first_leader() {
 }
 
 /// Begins a handover, and returns just before the leader proposes the election. Returns the controller, the leader and its successor.
-async fn begin_handover(cluster: &Cluster) -> [i32; 3] {
+async fn begin_handover(cluster: &Cluster) -> [NodeId; 3] {
     let [controller, old, new] = start(cluster).await;
     create(cluster, &[&[old, new]], 2).await;
     reassign(cluster, &[new, old]).await;

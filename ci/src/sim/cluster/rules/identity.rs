@@ -1,12 +1,12 @@
 //! Scenarios for the IDs and addresses of nodes whose disks, machines and DNS records change.
 
 use super::scenario::{ensure, sleep_ms};
-use super::site::{Site, assert_scenario, ip, name, seeds};
-use crate::sim::cluster::nodes::{CONVERGENCE_TIMEOUT, NODES, machine};
+use super::site::{HOSTS, Site, assert_scenario, ip, machine, name, seeds};
+use crate::sim::cluster::nodes::{CONVERGENCE_TIMEOUT, NODES};
 use crate::sim::cluster::transactions::Producer;
-use millrace_base::node_id::NodeId;
 use millrace_engine::api::PeerOptions;
 use millrace_rt::{self as rt, Class};
+use millrace_types::node_id::NodeId;
 use std::net::{IpAddr, Ipv6Addr};
 use std::time::Duration;
 
@@ -25,8 +25,8 @@ fn disks_are_replaced_in_turn_before_a_power_loss() {
             site.start(host, site.flags(host)).await?;
             site.check(&NODES).await?;
         }
-        NODES.into_iter().for_each(|host| site.kill(host));
-        site.start_all(&NODES, |host| site.flags(host)).await?;
+        HOSTS.into_iter().for_each(|host| site.kill(host));
+        site.start_all(&HOSTS, |host| site.flags(host)).await?;
         site.check(&NODES).await
     });
 }
@@ -47,7 +47,7 @@ fn replacement_machine_with_another_name_is_given_the_node_id() {
     assert_scenario(async |site| {
         site.build().await?;
         let mut flags = with_seeds(site, 6, &[1, 2]);
-        flags.node_id = Some(NodeId(site.node_of(3)));
+        flags.node_id = Some(site.node_of(3));
         site.kill(3);
         site.start(6, flags).await?;
         site.check(&NODES).await
@@ -126,7 +126,7 @@ fn names_resolve_late() {
 #[test]
 fn every_address_of_a_name_is_tried() {
     assert_scenario(async |site| {
-        for host in NODES {
+        for host in HOSTS {
             let v6 = IpAddr::V6(Ipv6Addr::new(0xfd00, 0, 0, 0, 0, 0, 0, host as u16));
             site.sim.net().set_addresses(machine(host), &[ip(host), v6]);
             site.sim.net().set_name(&name(host), &[ip(100 + host), v6]);
@@ -142,17 +142,17 @@ fn names_still_resolve_to_the_old_addresses() {
         let net = site.sim.net();
         // The machines exchange their addresses.
         let moved = |host: i32| [ip(host % 3 + 1)];
-        for host in NODES {
+        for host in HOSTS {
             site.kill(host);
             net.set_addresses(machine(host), &moved(host));
         }
         rt::spawn(Class::Background, async move {
             sleep_ms(5_000).await;
-            for host in NODES {
+            for host in HOSTS {
                 net.set_name(&name(host), &moved(host));
             }
         });
-        site.start_all(&NODES, |host| site.flags(host)).await?;
+        site.start_all(&HOSTS, |host| site.flags(host)).await?;
         site.check(&NODES).await
     });
 }
@@ -162,7 +162,7 @@ fn all_addresses_change_at_once() {
     assert_scenario(async |site| {
         site.build().await?;
         let new = [4, 5, 6];
-        for (from, to) in NODES.into_iter().zip(new) {
+        for (from, to) in HOSTS.into_iter().zip(new) {
             site.move_disk(from, to);
         }
         site.start_all(&new, |host| site.flags_among(new, host))
@@ -181,7 +181,7 @@ fn moved_nodes_find_each_other_through_one_name_for_all() {
     assert_scenario(async |site| {
         site.build().await?;
         let new = [4, 5, 6];
-        for (from, to) in NODES.into_iter().zip(new) {
+        for (from, to) in HOSTS.into_iter().zip(new) {
             site.move_disk(from, to);
         }
         // A headless service of Kubernetes.
@@ -200,7 +200,7 @@ fn one_current_address_is_enough() {
     assert_scenario(async |site| {
         site.build().await?;
         let new = [4, 5, 6];
-        for (from, to) in NODES.into_iter().zip(new) {
+        for (from, to) in HOSTS.into_iter().zip(new) {
             site.move_disk(from, to);
         }
         site.start_all(&new[..2], |host| site.flags_among(new, host))
@@ -219,14 +219,14 @@ fn new_node_at_the_ip_of_an_offline_member_gets_a_new_id() {
             seeds: seeds(&[1]),
             ..PeerOptions::default()
         };
-        assert_eq!(site.start(4, unnamed.clone()).await, Ok(4));
+        assert_eq!(site.start(4, unnamed.clone()).await, Ok(NodeId(4)));
         site.kill(4);
         site.sim.net().set_addresses(machine(5), &[ip(4)]);
         site.start(5, unnamed.clone()).await?;
-        site.check(&[1, 2, 3, 4, 5]).await?;
+        site.check(&[1, 2, 3, 4, 5].map(NodeId)).await?;
         site.sim.net().set_addresses(machine(4), &[ip(7)]);
-        assert_eq!(site.start(4, unnamed).await, Ok(4));
-        site.check(&[1, 2, 3, 4, 5]).await
+        assert_eq!(site.start(4, unnamed).await, Ok(NodeId(4)));
+        site.check(&[1, 2, 3, 4, 5].map(NodeId)).await
     });
 }
 
@@ -245,13 +245,13 @@ fn seeds_may_be_listed_in_any_order() {
 fn empty_first_node_waits_for_its_seeds() {
     assert_scenario(async |site| {
         site.build().await?;
-        NODES.into_iter().for_each(|host| site.kill(host));
+        HOSTS.into_iter().for_each(|host| site.kill(host));
         site.take_disk(1);
         let start = async |host: i32| {
             sleep_ms(if host == 1 { 0 } else { 10_000 }).await;
             site.start(host, with_seeds(site, host, &[2, 1, 3])).await
         };
-        for started in rt::join_all(NODES.map(start).into_iter()).await {
+        for started in rt::join_all(HOSTS.map(start).into_iter()).await {
             started?;
         }
         site.check(&NODES).await
@@ -305,7 +305,7 @@ fn pending_replacement_does_not_remove_a_needed_voter() {
     assert_scenario(async |site| {
         site.build().await?;
         let mut flags = with_seeds(site, 6, &[1]);
-        flags.node_id = Some(NodeId(site.node_of(2)));
+        flags.node_id = Some(site.node_of(2));
         site.kill(2);
         sleep_ms(5_000).await;
         site.take_disk(3);
@@ -325,7 +325,7 @@ fn copy_without_metadata_does_not_replace_a_running_member() {
     assert_scenario(async |site| {
         site.build().await?;
         site.copy_disk_without_metadata(2, 6);
-        let started = site.start_copy(6, with_seeds(site, 6, &NODES)).await;
+        let started = site.start_copy(6, with_seeds(site, 6, &HOSTS)).await;
         let is_rejected = started
             .as_ref()
             .is_err_and(|why| why.contains("with a copy"));
@@ -356,7 +356,7 @@ fn backup_from_before_the_cluster_grew_does_not_run() {
         site.until("the backup to stop", || site.rejection(1).is_some())
             .await?;
         site.kill(1);
-        let error = site.start(1, with_seeds(site, 1, &NODES)).await.err();
+        let error = site.start(1, with_seeds(site, 1, &HOSTS)).await.err();
         let error = error.unwrap_or_default();
         ensure(error.contains("joined the cluster"), error)?;
         site.sim.swap_disks(machine(1), newest);
@@ -421,7 +421,7 @@ fn requests_reach_a_node_whose_machine_vanished() {
             Ok::<(), String>(())
         };
         commit_twice(0).await?;
-        for host in NODES {
+        for host in HOSTS {
             let _never_returns = site.vanish(host);
             site.copy_disk(host, host + 3);
             site.sim.net().set_name(&name(host), &[ip(host + 3)]);

@@ -6,6 +6,7 @@ use crate::sim::cluster::nodes::{ADDRESSES, Cluster, machine};
 use millrace_base::injected_bug::InjectedBug;
 use millrace_meta::{Command, PartitionChange};
 use millrace_rt::sim::CrashPolicy;
+use millrace_types::node_id::NodeId;
 use millrace_wire::produce::ProduceRequest;
 use std::time::Duration;
 
@@ -20,7 +21,7 @@ async fn happens_within(ms: u64, condition: impl Fn() -> bool) -> bool {
     false
 }
 
-async fn kill_and_await_fencing(cluster: &Cluster, node: i32) {
+async fn kill_and_await_fencing(cluster: &Cluster, node: NodeId) {
     cluster.kill(node, CrashPolicy::Process);
     let is_fenced = || cluster.images().iter().all(|image| !image.is_alive(node));
     assert!(cluster.until(is_fenced).await);

@@ -6,6 +6,7 @@ use crate::sim::cluster::nodes::{Cluster, machine};
 use millrace_base::injected_bug::InjectedBug;
 use millrace_rt::sim::{CrashPolicy, Sim, SimConfig};
 use millrace_rt::{self as rt, Class};
+use millrace_types::node_id::NodeId;
 use millrace_wire::ErrorCode;
 use millrace_wire::fetch::{FetchPartition, FetchRequest, FetchTopic};
 
@@ -77,7 +78,7 @@ fn restarted_leader_leads_in_a_new_epoch() {
     });
 }
 
-async fn fetch_error(node: i32, fetch_offset: i64) -> i16 {
+async fn fetch_error(node: NodeId, fetch_offset: i64) -> i16 {
     let request = FetchRequest {
         max_wait_ms: 100,
         min_bytes: 1,

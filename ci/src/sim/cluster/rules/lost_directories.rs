@@ -6,16 +6,17 @@ use crate::sim::cluster::nodes::{Cluster, NODES, machine};
 use crate::sim::corruption::snapshot_files;
 use millrace_rt::sim::{CrashPolicy, SimDisk};
 use millrace_types::PartitionId;
+use millrace_types::node_id::NodeId;
 use millrace_types::owner;
 use std::path::Path;
 
 const SECOND: &str = "/disk2";
 
-fn disk(cluster: &Cluster, node: i32) -> SimDisk {
+fn disk(cluster: &Cluster, node: NodeId) -> SimDisk {
     cluster.sim.disk_of(machine(node))
 }
 
-async fn start_with_two_disks(cluster: &Cluster) -> [i32; 3] {
+async fn start_with_two_disks(cluster: &Cluster) -> [NodeId; 3] {
     for node in NODES {
         disk(cluster, node).mount(Path::new(SECOND), None);
         cluster.set_more_data_dirs(node, &[SECOND]);
@@ -24,7 +25,7 @@ async fn start_with_two_disks(cluster: &Cluster) -> [i32; 3] {
 }
 
 /// Creates two partitions with one record each. Returns the one on the first disk, and the one on the second.
-async fn create_on_both_disks(cluster: &Cluster, replicas: &[i32]) -> [usize; 2] {
+async fn create_on_both_disks(cluster: &Cluster, replicas: &[NodeId]) -> [usize; 2] {
     // With this minimum the controller leaves a dead replica in the ISR.
     let mut client = create(cluster, &[replicas, replicas], replicas.len()).await;
     assert_eq!(client.produce(1, (2, 0)).await, 0);
@@ -37,7 +38,7 @@ async fn create_on_both_disks(cluster: &Cluster, replicas: &[i32]) -> [usize; 2]
 /// up.
 async fn check_restart(
     cluster: &Cluster,
-    [leader, follower]: [i32; 2],
+    [leader, follower]: [NodeId; 2],
     [intact, lost]: [usize; 2],
 ) -> ScenarioResult {
     cluster

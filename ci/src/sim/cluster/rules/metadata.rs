@@ -8,6 +8,7 @@ use millrace_coord::{GROUP_TOPIC, partition_of};
 use millrace_meta::{Command, Image, PartitionChange, machine as state_machine};
 use millrace_rt::sim::CrashPolicy;
 use millrace_rt::{self as rt, Class};
+use millrace_types::node_id::NodeId;
 use millrace_wire::Str;
 use millrace_wire::config_codes::resource;
 use millrace_wire::delete_topics::DeleteTopicsRequest;
@@ -29,7 +30,7 @@ fn newest_image(cluster: &Cluster) -> Image {
 }
 
 /// The election of `leader` for partition 0, as it would be proposed now.
-fn election(cluster: &Cluster, leader: i32) -> Command {
+fn election(cluster: &Cluster, leader: NodeId) -> Command {
     let (image, current) = (newest_image(cluster), partition(cluster));
     let peer = image.broker(leader).and_then(|broker| broker.peer.as_ref());
     let change = PartitionChange {
@@ -49,7 +50,7 @@ fn election(cluster: &Cluster, leader: i32) -> Command {
 }
 
 /// The leader of partition 0 if a delayed command were applied now.
-fn leader_after(cluster: &Cluster, command: &Command) -> i32 {
+fn leader_after(cluster: &Cluster, command: &Command) -> NodeId {
     let mut image = newest_image(cluster);
     state_machine::apply(&mut image, command).unwrap();
     image.topic(TOPIC).expect("the topic exists").partitions[0].leader
@@ -97,7 +98,7 @@ fn election_of_an_earlier_incarnation_is_ignored() {
 }
 
 /// Withholds the controller's messages from a node for `ms`.
-fn delay_metadata(cluster: &Cluster, controller: i32, node: i32, ms: u64) {
+fn delay_metadata(cluster: &Cluster, controller: NodeId, node: NodeId, ms: u64) {
     let net = cluster.sim.net();
     net.cut(machine(controller), machine(node));
     rt::spawn(Class::Background, async move {
@@ -177,7 +178,7 @@ fn lagging_coordinator_accepts_offsets_of_a_new_topic() {
 }
 
 /// A transactional ID and its coordinator, none of whose replicas is on `excluded`.
-async fn coordinator_apart_from(cluster: &Cluster, excluded: i32) -> (Str, i32) {
+async fn coordinator_apart_from(cluster: &Cluster, excluded: NodeId) -> (Str, NodeId) {
     let find = FindCoordinatorRequest {
         key: "any".into(),
         key_type: 1,

@@ -7,6 +7,7 @@ use crate::sim::cluster::nodes::{ADDRESSES, CONVERGENCE_TIMEOUT, Cluster, NODES,
 use millrace_meta::FeatureLevel;
 use millrace_rt::sim::{CrashPolicy, Sim, SimConfig};
 use millrace_rt::{self as rt, Class, Joined};
+use millrace_types::node_id::NodeId;
 use std::pin::pin;
 use std::time::Duration;
 
@@ -19,7 +20,7 @@ const NEXT: Tag = (2, 0);
 type PendingProduce = Joined<Option<Result<i64, i16>>>;
 
 /// Runs a scenario at the lowest and the highest feature level, and asserts that no replica reports an error or lost records.
-fn run(founders: &[i32], scenario: impl AsyncFn(&Cluster)) {
+fn run(founders: &[NodeId], scenario: impl AsyncFn(&Cluster)) {
     for level in [FeatureLevel::V0, FeatureLevel::LATEST] {
         let sim = Sim::new(u64::from(level.0), SimConfig::default());
         let cluster = Cluster::of(&sim, founders);
@@ -43,7 +44,7 @@ async fn wait_for_idle_journals() {
 
 /// Creates a partition and produces [`UNFLUSHED`] to its leader, the first replica, which gets a slow disk. Returns once all followers
 /// have flushed the batch.
-async fn outrun_leader(cluster: &Cluster, replicas: &[i32], min_isr: usize) -> PendingProduce {
+async fn outrun_leader(cluster: &Cluster, replicas: &[NodeId], min_isr: usize) -> PendingProduce {
     let mut client = create(cluster, &[replicas], min_isr).await;
     wait_for_idle_journals().await;
     let (leader, followers) = (replicas[0], &replicas[1..]);
@@ -51,14 +52,14 @@ async fn outrun_leader(cluster: &Cluster, replicas: &[i32], min_isr: usize) -> P
     disk.latency_spike(Duration::from_millis(200), Duration::from_secs(1));
     let produce = async move { client.append(0, UNFLUSHED, -1).await };
     let pending = rt::spawn_joined(Class::Background, produce);
-    let has_flushed = |node: &i32| cluster.durable_end(*node, TOPIC, 0) == Some(2);
+    let has_flushed = |node: &NodeId| cluster.durable_end(*node, TOPIC, 0) == Some(2);
     assert!(cluster.until(|| followers.iter().all(has_flushed)).await);
     assert!(!has_flushed(&leader), "the leader has flushed first");
     pending
 }
 
 /// Cuts the power of the leader of two replicas during its flush, and has it elected again while the follower is offline. Returns both.
-async fn reelect_leader_without_its_tail(cluster: &Cluster, min_isr: usize) -> [i32; 2] {
+async fn reelect_leader_without_its_tail(cluster: &Cluster, min_isr: usize) -> [NodeId; 2] {
     let [_, leader, follower, ..] = start_five(cluster).await;
     let pending = outrun_leader(cluster, &[leader, follower], min_isr).await;
     cluster.remove(follower);

@@ -10,6 +10,7 @@ use millrace_meta::Command;
 use millrace_meta::operations::Operation;
 use millrace_rt::sim::CrashPolicy;
 use millrace_rt::{self as rt, Class};
+use millrace_types::node_id::NodeId;
 use millrace_wire::ErrorCode;
 use millrace_wire::fetch::{FetchPartition, FetchRequest, FetchTopic};
 use std::path::Path;
@@ -26,14 +27,14 @@ async fn produce_rest() -> Vec<Tag> {
 }
 
 /// A small log has files only after a clean shutdown.
-async fn write_back(cluster: &Cluster, node: i32) {
+async fn write_back(cluster: &Cluster, node: NodeId) {
     cluster.stop(node).await.unwrap();
     cluster.start_all().await.unwrap();
     assert!(cluster.wait_for_full_isr(TOPIC).await && cluster.has_files(node, TOPIC, 0));
 }
 
 /// Removes the replica of `old` while that node cannot reach the leader. Returns the controller, the leader and `old`.
-async fn leave_spare(cluster: &Cluster, has_files: bool) -> [i32; 3] {
+async fn leave_spare(cluster: &Cluster, has_files: bool) -> [NodeId; 3] {
     let [controller, leader, old] = start(cluster).await;
     create(cluster, &[&[leader, old]], 1).await;
     if has_files {
@@ -282,7 +283,7 @@ fn follower_serves_only_committed_records_and_never_reports_out_of_range() {
                 !result.records.chunks().concat().is_empty(),
             )
         };
-        assert_eq!(fetch(leader, 0).await, (0, follower, false));
+        assert_eq!(fetch(leader, 0).await, (0, follower.0, false));
         assert_eq!(fetch(follower, 0).await, (0, -1, true));
         let mut codes = Vec::new();
         for _ in 0..3 {
@@ -358,7 +359,7 @@ fn new_replica_on_a_slow_disk_outruns_the_producer() {
 }
 
 /// Starts a reassignment that adds a node with a slower disk, and returns that node.
-async fn add_slower_follower(cluster: &Cluster, latency_ms: u64) -> (Client, i32) {
+async fn add_slower_follower(cluster: &Cluster, latency_ms: u64) -> (Client, NodeId) {
     let [_, leader, target] = start(cluster).await;
     let client = create(cluster, &[&[leader]], 1).await;
     let disk = cluster.sim.disk_of(machine(target));

@@ -15,6 +15,7 @@ use millrace_registry::{
 use millrace_rt as rt;
 use millrace_rt::sim::{CrashPolicy, Sim, SimConfig};
 use millrace_storage::log::producers::idempotency_key_id;
+use millrace_types::node_id::NodeId;
 use serde_json::{Value, json};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -150,8 +151,8 @@ async fn race(cluster: &Cluster) -> ScenarioResult {
         "an ID was handed out twice",
     )?;
     assert!(by_id.len() >= 4 * SCHEMAS_PER_ROUND);
-    let (broker, store) = (cluster.broker(1), new_store());
-    let verify = cluster.sim.spawn_on(machine(1), async move {
+    let (broker, store) = (cluster.broker(NodeId(1)), new_store());
+    let verify = cluster.sim.spawn_on(machine(NodeId(1)), async move {
         for (id, schema) in by_id {
             ensure(
                 call(
@@ -189,8 +190,8 @@ fn racing_nodes_never_share_a_schema_id() {
 fn lost_response_does_not_delete_a_second_version() {
     with_seeds(async |cluster| {
         scenario::start(cluster).await;
-        let (broker, store) = (cluster.broker(1), new_store());
-        let registering = cluster.sim.spawn_on(machine(1), async move {
+        let (broker, store) = (cluster.broker(NodeId(1)), new_store());
+        let registering = cluster.sim.spawn_on(machine(NodeId(1)), async move {
             for number in 1..=6 {
                 call(
                     &broker,
@@ -203,7 +204,7 @@ fn lost_response_does_not_delete_a_second_version() {
             }
         });
         registering.outcome().await.unwrap();
-        let follower = cluster.partition(TOPIC, 0).unwrap().leader % 3 + 1;
+        let follower = NodeId(cluster.partition(TOPIC, 0).unwrap().leader.0 % 3 + 1);
         let (broker, store) = (cluster.broker(follower), new_store());
         let deleting = cluster.sim.spawn_on(machine(follower), async move {
             for number in (1..=6).rev() {
@@ -251,7 +252,7 @@ fn idempotency_key_lasts_ten_minutes_across_failover_and_power_loss() {
         scenario::create(cluster, &[&NODES], 2).await;
         let first = produce().await;
         assert!(first >= 0);
-        scenario::elect(cluster, 2).await;
+        scenario::elect(cluster, NodeId(2)).await;
         assert_eq!(produce().await, first);
         NODES
             .into_iter()
@@ -275,11 +276,11 @@ fn validation_settings_need_level_4() {
         scenario::create(cluster, &[&NODES], 2).await;
         for value in [None, Some("true".to_owned())] {
             let (broker, edit) = (
-                cluster.broker(1),
+                cluster.broker(NodeId(1)),
                 ConfigEdit::set([("confluent.value.schema.validation".to_owned(), value)]),
             );
             let id = broker.image().topic(client::TOPIC).unwrap().id;
-            let proposal = cluster.sim.spawn_on(machine(1), async move {
+            let proposal = cluster.sim.spawn_on(machine(NodeId(1)), async move {
                 broker
                     .metadata
                     .propose(Command::SetTopicConfig { id, edit })

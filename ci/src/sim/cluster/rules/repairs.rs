@@ -7,6 +7,7 @@ use crate::sim::corruption;
 use millrace_base::injected_bug::InjectedBug;
 use millrace_rt as rt;
 use millrace_rt::sim::CrashPolicy;
+use millrace_types::node_id::NodeId;
 use millrace_types::{Offset, PartitionId};
 use std::time::Duration;
 
@@ -15,7 +16,7 @@ fn partition_id(cluster: &Cluster) -> PartitionId {
 }
 
 /// Kills a node and corrupts the first record of producer 1 in its journal.
-fn corrupt_journal(cluster: &Cluster, node: i32) {
+fn corrupt_journal(cluster: &Cluster, node: NodeId) {
     cluster.kill(node, CrashPolicy::Process);
     let disk = cluster.sim.disk_of(machine(node));
     let found = corruption::snapshot_files(&disk)

@@ -6,6 +6,7 @@ use crate::sim::cluster::nodes::{Cluster, machine};
 use millrace_base::injected_bug::InjectedBug;
 use millrace_rt::sim::CrashPolicy;
 use millrace_rt::{self as rt, Class};
+use millrace_types::node_id::NodeId;
 use std::time::Duration;
 
 /// Writes to a partition whose follower has a slow disk.
@@ -68,7 +69,7 @@ fn batch_rejected_by_a_follower_is_not_acknowledged() {
 }
 
 /// Leaves the first replica with three batches that its successor does not have, and commits `(1, 1)` in their place.
-async fn diverge(cluster: &Cluster) -> [i32; 2] {
+async fn diverge(cluster: &Cluster) -> [NodeId; 2] {
     let [_, old, new] = start(cluster).await;
     create(cluster, &[&[old, new]], 1).await;
     cluster.sim.net().partition(machine(old), machine(new));

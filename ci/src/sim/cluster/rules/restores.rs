@@ -8,9 +8,10 @@ use crate::sim::cluster::nodes::{Cluster, NODES};
 use millrace_engine::api::ClusterRequest;
 use millrace_meta::operations::BalancerSettings;
 use millrace_rt::sim::CrashPolicy;
+use millrace_types::node_id::NodeId;
 
 /// Backs the nodes up in this order, stopped or running, and restores all. Only the last backup has the topic `late`.
-async fn restore_from_backups(cluster: &Cluster, order: &[i32], stops: bool) {
+async fn restore_from_backups(cluster: &Cluster, order: &[NodeId], stops: bool) {
     create(cluster, &[&order[..2]], 1).await;
     let mut backups = Vec::new();
     for node in order {
@@ -40,12 +41,12 @@ async fn restore_from_backups(cluster: &Cluster, order: &[i32], stops: bool) {
 #[test]
 fn restore_continues_from_the_newest_metadata_of_any_node() {
     for (order, stops) in [
-        ([1, 2, 3, 4, 5], true),
-        ([4, 5, 1, 2, 3], true),
-        ([1, 2, 3, 4, 5], false),
+        ([1, 2, 3, 4, 5].map(NodeId), true),
+        ([4, 5, 1, 2, 3].map(NodeId), true),
+        ([1, 2, 3, 4, 5].map(NodeId), false),
     ] {
         simulate(async |cluster| {
-            start_with_observers(cluster, &[4, 5]).await;
+            start_with_observers(cluster, &[NodeId(4), NodeId(5)]).await;
             restore_from_backups(cluster, &order, stops).await;
         });
     }
@@ -53,11 +54,11 @@ fn restore_continues_from_the_newest_metadata_of_any_node() {
 
 #[test]
 fn two_nodes_are_restored_in_either_order() {
-    for order in [[1, 2], [2, 1]] {
+    for order in [[1, 2].map(NodeId), [2, 1].map(NodeId)] {
         simulate(async |cluster| {
-            cluster.hold(3);
-            cluster.start_only(1, &[]).await.unwrap();
-            cluster.start_only(2, &[1]).await.unwrap();
+            cluster.hold(NodeId(3));
+            cluster.start_only(NodeId(1), &[]).await.unwrap();
+            cluster.start_only(NodeId(2), &[NodeId(1)]).await.unwrap();
             restore_from_backups(cluster, &order, true).await;
         });
     }
@@ -65,9 +66,15 @@ fn two_nodes_are_restored_in_either_order() {
 
 #[test]
 fn lost_node_gets_its_replicas_back_and_nothing_else_moves() {
-    const UNEVEN: [&[i32]; 5] = [&[4, 1], &[1, 4], &[1, 2], &[1, 2], &[1, 2]];
+    const UNEVEN: [&[NodeId]; 5] = [
+        &[NodeId(4), NodeId(1)],
+        &[NodeId(1), NodeId(4)],
+        &[NodeId(1), NodeId(2)],
+        &[NodeId(1), NodeId(2)],
+        &[NodeId(1), NodeId(2)],
+    ];
     simulate(async |cluster| {
-        start_with_observers(cluster, &[4]).await;
+        start_with_observers(cluster, &[NodeId(4)]).await;
         create(cluster, &UNEVEN, 1).await;
         let settings = BalancerSettings {
             rebuild_after_ms: 1_000,
@@ -77,8 +84,8 @@ fn lost_node_gets_its_replicas_back_and_nothing_else_moves() {
             .await
             .unwrap();
         let replicas = |index| cluster.partition(TOPIC, index).unwrap().replicas;
-        cluster.stop(4).await.unwrap();
-        assert!(cluster.until(|| !replicas(0).contains(&4)).await);
+        cluster.stop(NodeId(4)).await.unwrap();
+        assert!(cluster.until(|| !replicas(0).contains(&NodeId(4))).await);
         cluster.start_all().await.unwrap();
         let is_over = || {
             let operations = cluster.newest_image().operations.clone();
@@ -92,11 +99,13 @@ fn lost_node_gets_its_replicas_back_and_nothing_else_moves() {
 #[test]
 fn emptied_seeds_rejoin_a_recovered_observer() {
     simulate(async |cluster| {
-        start_with_observers(cluster, &[4]).await;
-        create(cluster, &[&[4, 2, 3]], 1).await;
-        (1..=4).for_each(|node| cluster.kill(node, CrashPolicy::Process));
-        recover_quorum(cluster, 4).await;
-        cluster.start_only(4, &NODES).await.unwrap();
+        start_with_observers(cluster, &[NodeId(4)]).await;
+        create(cluster, &[&[4, 2, 3].map(NodeId)], 1).await;
+        (1..=4)
+            .map(NodeId)
+            .for_each(|node| cluster.kill(node, CrashPolicy::Process));
+        recover_quorum(cluster, NodeId(4)).await;
+        cluster.start_only(NodeId(4), &NODES).await.unwrap();
         for node in NODES {
             cluster.take_disk(node);
         }
@@ -115,21 +124,24 @@ fn new_data_directory_with_a_shorter_retention_gets_no_replicas() {
         let shorter = cluster
             .clone()
             .with_settings(&[("log.retention.hours", "1")]);
-        shorter.start_only(4, &NODES).await.unwrap();
+        shorter.start_only(NodeId(4), &NODES).await.unwrap();
         sleep_ms(2_000).await;
-        let load = || cluster.newest_image().summary().load(4).replicas;
+        let load = || cluster.newest_image().summary().load(NodeId(4)).replicas;
         assert_eq!(load(), 0);
 
-        cluster.remove(3);
-        cluster.take_disk(3);
-        let error = shorter.start_only(3, &NODES).await.unwrap_err();
+        cluster.remove(NodeId(3));
+        cluster.take_disk(NodeId(3));
+        let error = shorter.start_only(NodeId(3), &NODES).await.unwrap_err();
         assert!(error.contains("log.retention.ms=3600000"), "{error}");
-        cluster.remove(3);
-        cluster.start_only(3, &NODES).await.unwrap();
+        cluster.remove(NodeId(3));
+        cluster.start_only(NodeId(3), &NODES).await.unwrap();
 
-        admin::manage(cluster, &ClusterRequest::CancelDeparture { node: 4 })
-            .await
-            .unwrap();
+        admin::manage(
+            cluster,
+            &ClusterRequest::CancelDeparture { node: NodeId(4) },
+        )
+        .await
+        .unwrap();
         assert!(cluster.until(|| load() > 0).await);
     });
 }

@@ -2,16 +2,17 @@
 
 use super::scenario::*;
 use crate::sim::cluster::client::{Client, TOPIC};
-use crate::sim::cluster::nodes::{Cluster, machine};
+use crate::sim::cluster::nodes::{Cluster, NODES, machine};
 use millrace_meta::FeatureLevel;
 use millrace_rt as rt;
 use millrace_rt::sim::CrashPolicy;
+use millrace_types::node_id::NodeId;
 
 const BACKLOG_BATCHES: i32 = 150;
 const BATCH_BYTES: usize = 200_000;
 
 /// Returns the client, and the node that has missed the backlog and is still stopped.
-async fn fall_behind(cluster: &Cluster, min_isr: usize) -> (Client, [i32; 3]) {
+async fn fall_behind(cluster: &Cluster, min_isr: usize) -> (Client, [NodeId; 3]) {
     let [other, leader, returning] = start(cluster).await;
     let mut client = create(cluster, &[&[leader, other, returning]], min_isr).await;
     cluster.kill(returning, CrashPolicy::Process);
@@ -48,7 +49,9 @@ async fn requests_during_catch_up(cluster: &Cluster) -> i32 {
 fn catch_up_yields_to_producers_at_any_feature_level() {
     for level in [FeatureLevel::V6, FeatureLevel::V5] {
         simulate(async |cluster| {
-            (1..=3).for_each(|node| cluster.limit_feature_level(node, level));
+            NODES
+                .into_iter()
+                .for_each(|node| cluster.limit_feature_level(node, level));
             let requests = requests_during_catch_up(cluster).await;
             assert!(requests > 45, "{requests} at level {level}");
         });

@@ -11,6 +11,7 @@ use millrace_base::injected_bug::InjectedBug;
 use millrace_meta::PartitionMeta;
 use millrace_rt::sim::{CrashPolicy, MachineId, Sim, SimConfig};
 use millrace_rt::{self as rt, Class, Joined};
+use millrace_types::node_id::NodeId;
 use millrace_wire::batch::BatchBuilder;
 use millrace_wire::compress::Compression;
 use millrace_wire::create_topics::{
@@ -55,7 +56,7 @@ pub fn assert_holds(scenario: impl AsyncFn(&Cluster) -> ScenarioResult) {
 
 /// Like [`assert_holds`], for a cluster that these nodes bootstrap.
 #[track_caller]
-pub fn assert_holds_with(founders: &[i32], scenario: impl AsyncFn(&Cluster) -> ScenarioResult) {
+pub fn assert_holds_with(founders: &[NodeId], scenario: impl AsyncFn(&Cluster) -> ScenarioResult) {
     for seed in 0..SEEDS {
         assert_eq!(run(seed, founders, None, &scenario), Ok(()), "seed {seed}");
     }
@@ -70,7 +71,7 @@ pub fn assert_detects(bug: InjectedBug, scenario: impl AsyncFn(&Cluster) -> Scen
 /// Like [`assert_detects`], for a cluster that these nodes bootstrap.
 #[track_caller]
 pub fn assert_detects_with(
-    founders: &[i32],
+    founders: &[NodeId],
     bug: InjectedBug,
     scenario: impl AsyncFn(&Cluster) -> ScenarioResult,
 ) {
@@ -85,7 +86,7 @@ pub fn assert_detects_with(
 
 fn run(
     seed: u64,
-    founders: &[i32],
+    founders: &[NodeId],
     bug: Option<InjectedBug>,
     scenario: impl AsyncFn(&Cluster) -> ScenarioResult,
 ) -> ScenarioResult {
@@ -103,7 +104,7 @@ pub async fn sleep_ms(ms: u64) {
 }
 
 /// Starts the cluster. Returns the controller, followed by the other two nodes.
-pub async fn start(cluster: &Cluster) -> [i32; 3] {
+pub async fn start(cluster: &Cluster) -> [NodeId; 3] {
     cluster.start_all().await.unwrap();
     let controller = cluster.controller().await.unwrap();
     let mut nodes = NODES;
@@ -113,7 +114,7 @@ pub async fn start(cluster: &Cluster) -> [i32; 3] {
 }
 
 /// Like [`start`], for a cluster of five.
-pub async fn start_five(cluster: &Cluster) -> [i32; 5] {
+pub async fn start_five(cluster: &Cluster) -> [NodeId; 5] {
     cluster.start_all().await.unwrap();
     assert!(cluster.has_all_voters().await);
     let controller = cluster.controller().await.unwrap();
@@ -123,7 +124,7 @@ pub async fn start_five(cluster: &Cluster) -> [i32; 5] {
 }
 
 /// Kills a node and restores its disk from `copy`, except for the metadata file, so that the quorum does not reject it.
-pub fn restore_partitions(cluster: &Cluster, node: i32, copy: MachineId) {
+pub fn restore_partitions(cluster: &Cluster, node: NodeId, copy: MachineId) {
     cluster.kill(node, CrashPolicy::Process);
     let file = Path::new(METADATA_FILE);
     let metadata = cluster.sim.disk_of(machine(node)).read_raw(file).unwrap();
@@ -138,19 +139,19 @@ pub fn start_in_background(cluster: &Cluster) -> Joined<Result<(), String>> {
 }
 
 /// Sends one request on a new connection.
-pub async fn call<R: Request>(node: i32, request: &R, version: i16) -> R::Response {
+pub async fn call<R: Request>(node: NodeId, request: &R, version: i16) -> R::Response {
     let mut conn = Conn::open_at(client_address(node)).await.unwrap();
     conn.call(request, version).await.unwrap()
 }
 
 /// Creates [`TOPIC`] through node `via`, with the replicas of each partition, and returns once that node knows it.
-pub async fn create_via(via: i32, assignment: &[&[i32]], min_isr: usize) {
+pub async fn create_via(via: NodeId, assignment: &[&[NodeId]], min_isr: usize) {
     let assignments = assignment
         .iter()
         .zip(0..)
         .map(|(replicas, partition_index)| CreatableReplicaAssignment {
             partition_index,
-            broker_ids: replicas.to_vec(),
+            broker_ids: replicas.iter().map(|node| node.0).collect(),
         });
     let request = CreateTopicsRequest {
         topics: vec![CreatableTopic {
@@ -170,7 +171,7 @@ pub async fn create_via(via: i32, assignment: &[&[i32]], min_isr: usize) {
 }
 
 /// Creates [`TOPIC`] and writes `(1, 0)` at offset 0 of partition 0.
-pub async fn create(cluster: &Cluster, assignment: &[&[i32]], min_isr: usize) -> Client {
+pub async fn create(cluster: &Cluster, assignment: &[&[NodeId]], min_isr: usize) -> Client {
     create_via(assignment[0][0], assignment, min_isr).await;
     let is_known = || {
         cluster
@@ -190,7 +191,7 @@ pub fn partition(cluster: &Cluster) -> PartitionMeta {
 }
 
 /// Moves the leadership of partition 0 without waiting for nodes that cannot receive the change.
-pub async fn elect(cluster: &Cluster, leader: i32) {
+pub async fn elect(cluster: &Cluster, leader: NodeId) {
     while partition(cluster).leader != leader {
         let proposal = cluster.propose_leader(TOPIC, 0, leader);
         let _proposer_lags = rt::timeout(Duration::from_millis(50), proposal).await;
@@ -199,7 +200,7 @@ pub async fn elect(cluster: &Cluster, leader: i32) {
 }
 
 /// Starts a reassignment of partition 0 through the controller.
-pub async fn reassign(cluster: &Cluster, to: &[i32]) {
+pub async fn reassign(cluster: &Cluster, to: &[NodeId]) {
     let controller = cluster.controller().await.unwrap();
     assert_eq!(
         admin::reassign_via(controller, TOPIC, 0, Some(to)).await,
@@ -268,7 +269,7 @@ pub fn produce_request(index: i32, batch: BatchBuilder) -> ProduceRequest {
 }
 
 /// Sends a batch for partition 0 to `node`, whether it leads or not. Returns the offset or the error.
-pub async fn produce_to(node: i32, tag: Tag, acks: i16) -> Result<i64, ErrorCode> {
+pub async fn produce_to(node: NodeId, tag: Tag, acks: i16) -> Result<i64, ErrorCode> {
     let request = ProduceRequest {
         acks,
         ..produce_request(0, batch_of(tag, 100))
@@ -282,7 +283,7 @@ pub async fn produce_to(node: i32, tag: Tag, acks: i16) -> Result<i64, ErrorCode
 }
 
 /// Does what the error message for a stale metadata file tells the operator to do.
-pub async fn move_metadata_away(cluster: &Cluster, node: i32) {
+pub async fn move_metadata_away(cluster: &Cluster, node: NodeId) {
     let rename = rt::fs::rename(Path::new(METADATA_FILE), Path::new("/data/meta/old"));
     let renamed = cluster.sim.spawn_on(machine(node), rename).outcome().await;
     renamed.expect("the machine runs").unwrap();

@@ -3,19 +3,22 @@
 use super::scenario::{ScenarioResult, create_via, ensure, sleep_ms};
 use crate::sim::cluster::client::{Client, TOPIC, Tag};
 use crate::sim::cluster::nodes::{
-    self, CONVERGENCE_TIMEOUT, External, NODES, RunningNode, client_address, machine,
+    self, CONVERGENCE_TIMEOUT, External, NODES, RunningNode, client_address,
 };
 use crate::sim::corruption;
 use millrace_engine::api::{ClusterConfig, EngineConfig, OnFatal, PEER_PORT, PeerOptions, locate};
 use millrace_meta::{Image, QuorumRole};
 use millrace_rt::sim::{CrashPolicy, MachineId, Sim, SimConfig};
 use millrace_rt::{self as rt, dns};
+use millrace_types::node_id::NodeId;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
+/// The machines of the first three nodes. A machine keeps its number, whichever node runs on it.
+pub const HOSTS: [i32; 3] = [1, 2, 3];
 const DATA_DIR: &str = "/data";
 /// Where disks that were taken out of machines are kept.
 const SHELF: u32 = 100;
@@ -44,6 +47,10 @@ pub fn assert_scenario(scenario: impl AsyncFn(&Site) -> ScenarioResult) {
             assert_eq!(run(seed, origin), Ok(()), "seed {seed}, {origin:?}");
         }
     }
+}
+
+pub fn machine(host: i32) -> MachineId {
+    MachineId(host as u32)
 }
 
 pub fn ip(host: i32) -> IpAddr {
@@ -102,16 +109,16 @@ impl Site {
     }
 
     pub fn flags(&self, host: i32) -> PeerOptions {
-        self.flags_among(NODES, host)
+        self.flags_among(HOSTS, host)
     }
 
     /// Starts a node on a machine, and returns its ID once it serves.
-    pub async fn start(&self, host: i32, flags: PeerOptions) -> Result<i32, String> {
+    pub async fn start(&self, host: i32, flags: PeerOptions) -> Result<NodeId, String> {
         self.start_with(host, flags, true).await
     }
 
     /// Like [`Site::start`], without a client listener: its address follows from the node ID, and may be in use.
-    pub async fn start_copy(&self, host: i32, flags: PeerOptions) -> Result<i32, String> {
+    pub async fn start_copy(&self, host: i32, flags: PeerOptions) -> Result<NodeId, String> {
         self.start_with(host, flags, false).await
     }
 
@@ -120,7 +127,7 @@ impl Site {
         host: i32,
         flags: PeerOptions,
         clients: bool,
-    ) -> Result<i32, String> {
+    ) -> Result<NodeId, String> {
         let rejections = self.rejections.clone();
         let starting = async move {
             let mut config = configure(&flags).await?;
@@ -158,7 +165,7 @@ impl Site {
     ) -> ScenarioResult {
         let starting = hosts.iter().map(|host| self.start(*host, flags(*host)));
         let started = rt::join_all(starting).await.into_iter();
-        started.collect::<Result<Vec<i32>, _>>().map(drop)
+        started.collect::<Result<Vec<NodeId>, _>>().map(drop)
     }
 
     /// Builds a cluster on the machines 1 to 3 with a replicated record.
@@ -167,13 +174,13 @@ impl Site {
     }
 
     pub async fn build_with(&self, flags: impl Fn(i32) -> PeerOptions) -> ScenarioResult {
-        self.start_all(&NODES, flags).await?;
+        self.start_all(&HOSTS, flags).await?;
         let is_known = |image: &Arc<Image>| image.brokers.len() == NODES.len();
         self.until("all nodes to register", || {
             self.images().iter().all(is_known)
         })
         .await?;
-        create_via(1, &[&NODES], 2).await;
+        create_via(NodeId(1), &[&NODES], 2).await;
         self.check(&NODES).await
     }
 
@@ -235,7 +242,7 @@ impl Site {
     }
 
     /// The ID of the node that runs on a machine.
-    pub fn node_of(&self, host: i32) -> i32 {
+    pub fn node_of(&self, host: i32) -> NodeId {
         self.running.borrow()[&host].brokers[0].image().node_id
     }
 
@@ -269,7 +276,7 @@ impl Site {
     }
 
     /// Checks that there is one cluster with these members, three voters and a full ISR.
-    async fn check_members(&self, members: &[i32]) -> ScenarioResult {
+    async fn check_members(&self, members: &[NodeId]) -> ScenarioResult {
         let clusters: BTreeSet<String> =
             self.images().iter().map(|i| i.cluster_id.clone()).collect();
         ensure(
@@ -302,7 +309,7 @@ impl Site {
     }
 
     /// Also checks that the cluster takes another record and has all earlier ones.
-    pub async fn check(&self, members: &[i32]) -> ScenarioResult {
+    pub async fn check(&self, members: &[NodeId]) -> ScenarioResult {
         self.check_members(members).await?;
         let tag = (self.acknowledged.borrow().len() as i64 + 1, 0);
         let mut client = Client::default();

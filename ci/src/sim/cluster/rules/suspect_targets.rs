@@ -3,12 +3,18 @@
 use super::scenario::*;
 use crate::sim::cluster::admin;
 use crate::sim::cluster::nodes::{Cluster, NODES, machine};
+use millrace_types::node_id::NodeId;
 use std::time::Duration;
 
-const SLOW: i32 = 4;
+const SLOW: NodeId = NodeId(4);
 
 /// Makes node 4 a suspect of its `peers`, and then starts the reassignment.
-async fn reassign_beside_suspect(cluster: &Cluster, from: &[i32], to: &[i32], peers: &[i32]) {
+async fn reassign_beside_suspect(
+    cluster: &Cluster,
+    from: &[NodeId],
+    to: &[NodeId],
+    peers: &[NodeId],
+) {
     start(cluster).await;
     cluster.start_only(SLOW, &NODES).await.unwrap();
     sleep_ms(2_000).await;
@@ -27,9 +33,9 @@ async fn reassign_beside_suspect(cluster: &Cluster, from: &[i32], to: &[i32], pe
 #[test]
 fn outgoing_replica_does_not_keep_a_slow_target_out_of_the_isr() {
     for (from, to) in [
-        (&[1, SLOW][..], [2, SLOW]),
-        (&[1, 2], [1, SLOW]),
-        (&[1, 2, SLOW], [1, SLOW]),
+        (&[NodeId(1), SLOW][..], [NodeId(2), SLOW]),
+        (&[NodeId(1), NodeId(2)], [NodeId(1), SLOW]),
+        (&[NodeId(1), NodeId(2), SLOW], [NodeId(1), SLOW]),
     ] {
         simulate(async |cluster| {
             reassign_beside_suspect(cluster, from, &to, &NODES).await;
@@ -43,10 +49,14 @@ fn outgoing_replica_does_not_keep_a_slow_target_out_of_the_isr() {
 #[test]
 fn reassignment_names_the_suspect_that_it_waits_for() {
     for (from, to, peers) in [
-        (&[1, 2, 3][..], &[1, 2, SLOW][..], &NODES[..]),
-        (&[1, 2, 3], &[1, 2, SLOW], &[1]),
-        (&[1, 2, 3, SLOW], &[1, 2, SLOW], &NODES),
-        (&[1, SLOW], &[SLOW], &NODES),
+        (&NODES[..], &[NodeId(1), NodeId(2), SLOW][..], &NODES[..]),
+        (&NODES, &[NodeId(1), NodeId(2), SLOW], &[NodeId(1)]),
+        (
+            &[NodeId(1), NodeId(2), NodeId(3), SLOW],
+            &[NodeId(1), NodeId(2), SLOW],
+            &NODES,
+        ),
+        (&[NodeId(1), SLOW], &[SLOW], &NODES),
     ] {
         simulate(async |cluster| {
             reassign_beside_suspect(cluster, from, to, peers).await;

@@ -5,6 +5,7 @@ use super::scenario::{self, ScenarioResult, ensure};
 use crate::sim::cluster::nodes::{Cluster, NODES, machine};
 use millrace_meta::{Command, FeatureLevel};
 use millrace_registry::TOPIC;
+use millrace_types::node_id::NodeId;
 
 /// The run at level 4 shows that the scenario does provoke the reuse of an ID.
 fn assert_holds_from_level_5(check: impl AsyncFn(&Cluster) -> ScenarioResult) {
@@ -24,14 +25,14 @@ fn assert_holds_from_level_5(check: impl AsyncFn(&Cluster) -> ScenarioResult) {
 }
 
 async fn producer_id(cluster: &Cluster) -> i64 {
-    let broker = cluster.broker(1);
-    let request = cluster.sim.spawn_on(machine(1), async move {
+    let broker = cluster.broker(NodeId(1));
+    let request = cluster.sim.spawn_on(machine(NodeId(1)), async move {
         broker.metadata.new_producer_id().await
     });
     request.outcome().await.unwrap().unwrap()
 }
 
-async fn register(cluster: &Cluster, node: i32, doc: &'static str) -> i64 {
+async fn register(cluster: &Cluster, node: NodeId, doc: &'static str) -> i64 {
     let broker = cluster.broker(node);
     let request = cluster.sim.spawn_on(machine(node), async move {
         call(
@@ -77,16 +78,16 @@ fn restored_cluster_reuses_no_producer_id() {
 fn deleted_schemas_topic_frees_no_schema_id() {
     assert_holds_from_level_5(async |cluster| {
         scenario::start(cluster).await;
-        let lost = register(cluster, 1, "lost").await;
+        let lost = register(cluster, NodeId(1), "lost").await;
         let (broker, id) = (
-            cluster.broker(2),
+            cluster.broker(NodeId(2)),
             cluster.newest_image().topic(TOPIC).unwrap().id,
         );
-        let deletion = cluster.sim.spawn_on(machine(2), async move {
+        let deletion = cluster.sim.spawn_on(machine(NodeId(2)), async move {
             broker.metadata.propose(Command::DeleteTopic { id }).await
         });
         deletion.outcome().await.unwrap().unwrap();
-        let next = register(cluster, 2, "next").await;
+        let next = register(cluster, NodeId(2), "next").await;
         ensure(next == lost + 1, format!("schema ID {next} follows {lost}"))
     });
 }

@@ -5,6 +5,7 @@ use crate::sim::cluster::client::{Client, TOPIC};
 use crate::sim::cluster::nodes::{Cluster, NODES, machine};
 use millrace_rt as rt;
 use millrace_rt::sim::CrashPolicy;
+use millrace_types::node_id::NodeId;
 use millrace_wire::find_coordinator::FindCoordinatorRequest;
 use millrace_wire::init_producer_id::InitProducerIdRequest;
 use std::time::Duration;
@@ -19,7 +20,7 @@ fn caching(cluster: &Cluster) -> Cluster {
 }
 
 /// Delays the disk operations that start within the next second.
-fn slow_disks(cluster: &Cluster, nodes: &[i32], ms: u64) {
+fn slow_disks(cluster: &Cluster, nodes: &[NodeId], ms: u64) {
     for node in nodes {
         let disk = cluster.sim.disk_of(machine(*node));
         disk.latency_spike(Duration::from_millis(ms), Duration::from_secs(1));
@@ -83,9 +84,9 @@ fn transactional_batch_waits_for_the_flush() {
         };
         let producer = loop {
             sleep_ms(100).await;
-            let coordinator = call(1, &find, 2).await;
+            let coordinator = call(NodeId(1), &find, 2).await;
             if coordinator.error_code == 0 {
-                let response = call(coordinator.node_id, &init, 2).await;
+                let response = call(NodeId(coordinator.node_id), &init, 2).await;
                 if response.error_code == 0 {
                     break response.producer_id;
                 }
@@ -97,7 +98,7 @@ fn transactional_batch_waits_for_the_flush() {
         request.transactional_id = Some("pay".into());
         slow_disks(cluster, &NODES, 50);
         // Version 12 adds the partition to the transaction.
-        let response = call(1, &request, 12).await;
+        let response = call(NodeId(1), &request, 12).await;
         assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
         let ends = NODES.map(|node| cluster.durable_end(node, TOPIC, 0));
         ensure(ends == [Some(2); 3], format!("flushed up to {ends:?}"))

@@ -7,6 +7,7 @@ use crate::sim::invariants::{Violation, liveness};
 use millrace_rt::{self as rt, Joined};
 use millrace_tier::Depth;
 use millrace_tier::status::{RestoreOptions, RestoreReport, VerifyReport};
+use millrace_types::node_id::NodeId;
 use millrace_wire::config_codes::{operation, resource};
 use millrace_wire::incremental_alter_configs::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
@@ -35,7 +36,11 @@ pub async fn eventually<T>(
 }
 
 /// Changes settings of the client's topic, with one request to `node`.
-pub async fn alter(client: &mut Client, node: i32, configs: &[(&str, &str)]) -> Result<(), String> {
+pub async fn alter(
+    client: &mut Client,
+    node: NodeId,
+    configs: &[(&str, &str)],
+) -> Result<(), String> {
     let config = |(name, value): &(&str, &str)| AlterableConfig {
         name: name.to_string().into(),
         config_operation: operation::SET,

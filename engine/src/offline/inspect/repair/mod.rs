@@ -548,7 +548,7 @@ impl<'a> Repair<'a> {
         if config.more_data_dirs.is_empty() {
             config.journal_dir = Some(self.dirs.journals.clone());
         }
-        config.node_id = self.meta.image.local_node();
+        config.node_id = self.meta.image.node_id;
         if let Some(node) = self.meta.image.broker(self.meta.node_id) {
             config.advertised_host = node.host.clone();
             config.advertised_port = node.port;

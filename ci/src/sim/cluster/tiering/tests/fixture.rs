@@ -11,6 +11,7 @@ use millrace_rt::sim::{CrashPolicy, Sim, SimConfig};
 use millrace_rt::{self as rt, Joined};
 use millrace_tier::Depth;
 use millrace_tier::status::RestoreReport;
+use millrace_types::node_id::NodeId;
 use millrace_wire::batch::BatchBuilder;
 use millrace_wire::compress::Compression;
 use millrace_wire::delete_records::{
@@ -23,7 +24,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
-pub const ONE_NODE: &[i32] = &[1];
+pub const ONE_NODE: &[NodeId] = &[NodeId(1)];
 pub const ENABLE: (&str, &str) = ("remote.storage.enable", "true");
 /// Each batch of this size is a segment of its own.
 pub const VALUE_BYTES: usize = 3_000;
@@ -46,13 +47,13 @@ pub struct Site {
     acknowledged: BTreeMap<i64, Bytes>,
 }
 
-pub fn scenario(nodes: &'static [i32], steps: impl AsyncFnOnce(&mut Site)) {
+pub fn scenario(nodes: &'static [NodeId], steps: impl AsyncFnOnce(&mut Site)) {
     scenario_with(nodes, |_| {}, steps);
 }
 
 /// `prepare` runs before the nodes start. `TIER_SEED` selects another seed, and `TIER_LOG` prints the nodes' logs.
 pub fn scenario_with(
-    nodes: &'static [i32],
+    nodes: &'static [NodeId],
     prepare: impl FnOnce(&mut Site),
     steps: impl AsyncFnOnce(&mut Site),
 ) {
@@ -144,7 +145,7 @@ pub async fn fetch_partitions(offsets: &[i64], partition_max_bytes: i32) -> Vec<
         topics: vec![topic],
         ..Default::default()
     };
-    let response = call(1, &request, 11).await;
+    let response = call(NodeId(1), &request, 11).await;
     let partitions = response.responses[0].partitions.iter();
     partitions
         .map(|partition| partition.records.chunks().concat().into())
@@ -152,7 +153,7 @@ pub async fn fetch_partitions(offsets: &[i64], partition_max_bytes: i32) -> Vec<
 }
 
 impl Site {
-    fn new(sim: &Sim, nodes: &'static [i32], tier: Tier) -> Site {
+    fn new(sim: &Sim, nodes: &'static [NodeId], tier: Tier) -> Site {
         let mut client = Client::default();
         client.bootstrap = nodes;
         let cluster = Cluster::of(sim, nodes).with_settings(SETTINGS);
@@ -169,7 +170,7 @@ impl Site {
     }
 
     /// Starts an empty cluster on the same bucket.
-    pub async fn successor(&self, nodes: &'static [i32]) -> Site {
+    pub async fn successor(&self, nodes: &'static [NodeId]) -> Site {
         let mut site = Site::new(&self.cluster.sim, nodes, self.tier.clone());
         site.acknowledged.clone_from(&self.acknowledged);
         site.start().await;
@@ -189,15 +190,15 @@ impl Site {
         self.start().await;
     }
 
-    pub fn node(&self) -> i32 {
+    pub fn node(&self) -> NodeId {
         self.cluster.images()[0].node_id
     }
 
-    pub async fn create(&mut self, replicas: &[i32]) {
+    pub async fn create(&mut self, replicas: &[NodeId]) {
         self.create_partitions(&[replicas]).await;
     }
 
-    pub async fn create_partitions(&mut self, assignment: &[&[i32]]) {
+    pub async fn create_partitions(&mut self, assignment: &[&[NodeId]]) {
         create_via(self.node(), assignment, 1).await;
         self.set(&[
             ENABLE,
@@ -324,7 +325,7 @@ impl Site {
     }
 
     /// Kills the leader, and elects a stopped replica that is behind.
-    pub async fn elect_unclean(&mut self, node: i32) {
+    pub async fn elect_unclean(&mut self, node: NodeId) {
         self.set(&[("unclean.leader.election.enable", "true")])
             .await;
         sleep_ms(100).await;
@@ -342,7 +343,7 @@ impl Site {
     }
 
     /// Starts all nodes, and lets this one lead once it is in sync.
-    pub async fn lead(&mut self, node: i32) {
+    pub async fn lead(&mut self, node: NodeId) {
         self.start().await;
         until("the replicas are in sync", async || {
             self.cluster.is_fully_replicated(TOPIC, 0)

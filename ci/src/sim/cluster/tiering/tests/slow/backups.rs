@@ -8,6 +8,7 @@ use crate::sim::cluster::tiering::tests::fixture::*;
 use crate::sim::objects::{Fault, Method};
 use millrace_rt::sim::CrashPolicy;
 use millrace_tier::status::RestoreReport;
+use millrace_types::node_id::NodeId;
 use std::cell::Cell;
 use std::time::Duration;
 
@@ -23,20 +24,20 @@ async fn undo(site: &mut Site, mistake: impl AsyncFnOnce(&mut Site)) -> RestoreR
 
 /// Backs the node up, makes the `mistake`, and starts from the backup.
 async fn start_from_backup(site: &mut Site, mistake: impl AsyncFnOnce(&mut Site)) {
-    site.cluster.stop(1).await.unwrap();
-    let backup = site.cluster.copy_disk(1);
+    site.cluster.stop(NodeId(1)).await.unwrap();
+    let backup = site.cluster.copy_disk(NodeId(1));
     site.start().await;
     mistake(site).await;
     sleep_ms(8_000).await;
-    site.cluster.kill(1, CrashPolicy::Process);
-    site.cluster.exchange_disk(1, backup);
+    site.cluster.kill(NodeId(1), CrashPolicy::Process);
+    site.cluster.exchange_disk(NodeId(1), backup);
     site.start().await;
     site.await_problem().await;
     assert_mentions(&site.problems().await, "`millrace tier restore`");
 }
 
 async fn upload_and_keep(site: &mut Site) {
-    site.create(&[1]).await;
+    site.create(ONE_NODE).await;
     site.set(&[("local.retention.bytes", "-2")]).await;
     site.produce(4).await;
     site.await_upload().await;
@@ -70,7 +71,10 @@ fn backup_sets_aside_the_records_before_a_gap() {
         })
         .await;
         site.assert_settles(7..9).await;
-        assert_eq!(set_aside(&site.cluster, 1, "/data/set-aside"), [0, 1, 2, 3]);
+        assert_eq!(
+            set_aside(&site.cluster, NodeId(1), "/data/set-aside"),
+            [0, 1, 2, 3]
+        );
         assert_mentions(&report.warnings, "set aside");
     });
 }
@@ -79,7 +83,7 @@ fn backup_sets_aside_the_records_before_a_gap() {
 fn backup_undoes_deletions_in_the_bucket_within_the_delay() {
     for deletes_topic in [false, true] {
         scenario_with(ONE_NODE, with_long_delay, async |site| {
-            site.create(&[1]).await;
+            site.create(ONE_NODE).await;
             site.offload(3, 1).await;
             undo(site, async |site| {
                 site.offload(3, 1).await;
@@ -162,7 +166,7 @@ fn restarted_owner_without_the_root_keeps_its_later_changes() {
 #[test]
 fn namesake_gets_a_name_that_is_free_in_the_catalog() {
     scenario_with(ONE_NODE, with_long_delay, async |site| {
-        site.create(&[1]).await;
+        site.create(ONE_NODE).await;
         site.offload(3, 1).await;
         let report = undo(site, async |site| {
             site.delete_topic().await;
@@ -180,7 +184,7 @@ fn namesake_gets_a_name_that_is_free_in_the_catalog() {
 #[test]
 fn backup_keeps_a_topic_beside_its_later_namesake() {
     scenario_with(ONE_NODE, with_long_delay, async |site| {
-        site.create(&[1]).await;
+        site.create(ONE_NODE).await;
         site.offload(3, 1).await;
         let report = undo(site, async |site| {
             site.delete_topic().await;
@@ -204,7 +208,7 @@ fn backup_keeps_a_topic_beside_its_later_namesake() {
 fn backup_does_not_purge_its_own_earlier_tier() {
     let with_delay = |site: &mut Site| site.tier.delete_delay = Duration::from_secs(30);
     scenario_with(ONE_NODE, with_delay, async |site| {
-        site.create(&[1]).await;
+        site.create(ONE_NODE).await;
         site.offload(3, 1).await;
         let parts = site.keys(".0");
         let report = undo(site, replace_tier).await;
@@ -217,7 +221,7 @@ fn backup_does_not_purge_its_own_earlier_tier() {
 fn repeated_restore_does_not_purge_the_earlier_tier_either() {
     let with_delay = |site: &mut Site| site.tier.delete_delay = Duration::from_secs(30);
     scenario_with(ONE_NODE, with_delay, async |site| {
-        site.create(&[1]).await;
+        site.create(ONE_NODE).await;
         site.offload(3, 1).await;
         site.client.commit(1).await;
         sleep_ms(5_000).await;
@@ -252,9 +256,9 @@ async fn assert_not_purged(site: &Site, keys: &[String]) {
     assert!(keys.iter().all(|key| objects.contains_key(key)));
 }
 
-fn assert_only_read(site: &Site, node: i32) {
+fn assert_only_read(site: &Site, node: NodeId) {
     let mut requests = site.store.take_requests();
-    requests.retain(|request| request.node == node);
+    requests.retain(|request| request.node == node.0);
     assert!(!requests.is_empty());
     requests.retain(|request| matches!(request.method, Method::Put | Method::Delete));
     assert_eq!(requests, []);
@@ -266,22 +270,23 @@ fn clone_of_a_running_node_writes_nothing() {
         ONE_NODE,
         |site| site.tier.interval = Duration::from_secs(600),
         async |site| {
-            site.create(&[1]).await;
+            site.create(ONE_NODE).await;
             site.produce(4).await;
             site.await_local_start(3).await;
             sleep_ms(7_000).await;
-            site.cluster.exchange_disk(4, site.cluster.copy_disk(1));
-            let mut same_node = config(1, &[], None, &[]);
+            site.cluster
+                .exchange_disk(NodeId(4), site.cluster.copy_disk(NodeId(1)));
+            let mut same_node = config(NodeId(1), &[], None, &[]);
             same_node.cluster = None;
             let starting = start_shards(same_node, 2, site.cluster.external());
             let _clone = site
                 .cluster
                 .sim
-                .spawn_on(machine(4), starting)
+                .spawn_on(machine(NodeId(4)), starting)
                 .await
                 .unwrap();
             sleep_ms(45_000).await;
-            assert_only_read(site, 4);
+            assert_only_read(site, NodeId(4));
             site.produce(2).await;
             site.await_local_start(5).await;
             site.assert_log(0..6).await;
@@ -292,7 +297,7 @@ fn clone_of_a_running_node_writes_nothing() {
 #[test]
 fn read_only_restore_leaves_the_bucket_to_its_owner() {
     scenario(ONE_NODE, async |owner| {
-        owner.create(&[1]).await;
+        owner.create(ONE_NODE).await;
         owner.offload(3, 2).await;
         owner.client.commit(4).await;
         sleep_ms(3_000).await;
@@ -304,7 +309,7 @@ fn read_only_restore_leaves_the_bucket_to_its_owner() {
         };
         assert_mentions(&[restore(owner).await.unwrap_err()], "--tier-read-only");
         owner.tier.is_read_only = true;
-        let mut drill = owner.successor(&[4]).await;
+        let mut drill = owner.successor(&[NodeId(4)]).await;
         assert_mentions(&[drill.restore().await.unwrap_err()], "restore --read-only");
         assert!(!restore(&drill).await.unwrap().is_degraded);
         assert_eq!(drill.client.committed().await, 4);
@@ -322,7 +327,7 @@ fn read_only_restore_leaves_the_bucket_to_its_owner() {
         drill.restart().await;
         drill.delete_topic().await;
         drill.await_sweeps().await;
-        assert_only_read(owner, 4);
+        assert_only_read(owner, NodeId(4));
         owner.assert_settles(0..10).await;
     });
 }

@@ -7,6 +7,7 @@ use crate::sim::cluster::tiering::tests::fixture::*;
 use crate::sim::cluster::tiering::{bucket, checks};
 use crate::sim::objects::{Method, Request};
 use millrace_rt::{self as rt, Class};
+use millrace_types::node_id::NodeId;
 use std::time::Duration;
 
 const MIB: usize = 1 << 20;
@@ -19,7 +20,7 @@ fn partition_requests(site: &Site) -> Vec<Request> {
 
 /// Four batches make a MiB.
 async fn offload_mib(site: &mut Site, mib: i64) {
-    site.create(&[1]).await;
+    site.create(ONE_NODE).await;
     site.set(&[("internal.segment.bytes", "1048576")]).await;
     for _ in 0..4 * mib {
         site.append(batch(&[rt::wall_ms()], MIB / 4 - 100)).await;
@@ -31,7 +32,7 @@ async fn offload_mib(site: &mut Site, mib: i64) {
 #[test]
 fn cold_seek_waits_for_four_requests() {
     scenario_with(ONE_NODE, without_sweeps, async |site| {
-        site.create(&[1]).await;
+        site.create(ONE_NODE).await;
         site.offload(9, 8).await;
         site.restart().await;
         site.offset(LATEST).await;
@@ -101,7 +102,7 @@ fn a_gib_takes_135_writes() {
         site.tier.interval = Duration::from_secs(40);
     };
     scenario_with(ONE_NODE, prepare, async |site| {
-        site.create(&[1]).await;
+        site.create(ONE_NODE).await;
         site.set(&[
             ("internal.segment.bytes", "16777216"),
             ("local.retention.bytes", "-2"),
@@ -129,7 +130,7 @@ fn idle_partition_costs_only_its_sweep() {
         ONE_NODE,
         |site| site.tier.sweep_interval = Duration::from_secs(60),
         async |site| {
-            site.create(&[1]).await;
+            site.create(ONE_NODE).await;
             site.offload(1, 2).await;
             sleep_ms(5_000).await;
             site.store.take_requests();
@@ -164,8 +165,8 @@ fn thousand_partitions_are_restored_within_a_minute() {
             })
             .await;
         }
-        old.cluster.remove(1);
-        let mut new = old.successor(&[4]).await;
+        old.cluster.remove(NodeId(1));
+        let mut new = old.successor(&[NodeId(4)]).await;
         let began = rt::now();
         let restore = new.restore();
         until("the status shows the progress", async || {
@@ -218,7 +219,7 @@ fn with_long_interval(site: &mut Site) {
 fn old_timestamps_cost_no_more_writes() {
     for copy_lag_ms in ["0", "60000"] {
         scenario_with(ONE_NODE, with_long_interval, async |site| {
-            site.create(&[1]).await;
+            site.create(ONE_NODE).await;
             site.set(&[
                 ("internal.segment.bytes", "1000000"),
                 ("local.retention.bytes", "-2"),
@@ -239,7 +240,7 @@ fn old_timestamps_cost_no_more_writes() {
 #[test]
 fn retention_costs_no_more_writes() {
     scenario_with(ONE_NODE, with_long_interval, async |site| {
-        site.create(&[1]).await;
+        site.create(ONE_NODE).await;
         site.set(&[
             ("internal.segment.bytes", "1000000"),
             ("local.retention.bytes", "-2"),
@@ -268,7 +269,7 @@ fn parts_are_uploaded_as_they_fill_and_committed_together() {
         site.tier.interval = Duration::from_secs(60);
     };
     scenario_with(ONE_NODE, prepare, async |site| {
-        site.create(&[1]).await;
+        site.create(ONE_NODE).await;
         site.set(&[("internal.segment.bytes", "1000000")]).await;
         sleep_ms(3_000).await;
         site.store.take_requests();
@@ -342,7 +343,7 @@ fn small_extents_are_read_concurrently() {
         site.tier.page_extents = 256;
     };
     scenario_with(ONE_NODE, prepare, async |site| {
-        site.create(&[1]).await;
+        site.create(ONE_NODE).await;
         for _ in 0..100 {
             site.append(batch(&[rt::wall_ms()], 8)).await;
             site.await_upload().await;
@@ -358,7 +359,7 @@ fn small_extents_are_read_concurrently() {
 #[test]
 fn busy_partition_with_a_short_local_retention_obeys_the_interval() {
     scenario_with(ONE_NODE, with_long_interval, async |site| {
-        site.create(&[1]).await;
+        site.create(ONE_NODE).await;
         site.set(&[
             ("internal.segment.bytes", "1000000"),
             ("local.retention.bytes", "-2"),

@@ -4,6 +4,7 @@ use crate::sim::cluster::rules::scenario::sleep_ms;
 use crate::sim::cluster::tiering::tests::fixture::*;
 use millrace_meta::FeatureLevel;
 use millrace_rt::{self as rt, Mono};
+use millrace_types::node_id::NodeId;
 use std::time::Duration;
 
 const DELAY: Duration = Duration::from_secs(12);
@@ -25,10 +26,10 @@ fn each_deletion_waits_for_its_own_delay() {
     for level in [FeatureLevel::V5, FeatureLevel::V6] {
         let prepare = |site: &mut Site| {
             site.tier.delete_delay = DELAY;
-            site.cluster.limit_feature_level(1, level);
+            site.cluster.limit_feature_level(NodeId(1), level);
         };
         scenario_with(ONE_NODE, prepare, async |site| {
-            site.create(&[1]).await;
+            site.create(ONE_NODE).await;
             site.offload(4, 1).await;
             let (parts, first) = (site.keys(".0"), rt::now());
             site.delete_records(1).await;
@@ -48,7 +49,7 @@ fn deleted_topic_is_purged_after_the_delay_despite_restarts() {
         ONE_NODE,
         |site| site.tier.delete_delay = DELAY,
         async |site| {
-            site.create(&[1]).await;
+            site.create(ONE_NODE).await;
             site.offload(1, 2).await;
             let (parts, since) = (site.keys(".0"), rt::now());
             site.delete_topic().await;

@@ -8,11 +8,12 @@ use millrace_meta::FeatureLevel;
 use millrace_tier::catalog::{ROOT_KEY, Root};
 use millrace_tier::codec;
 use millrace_tier::status::RestoreReport;
+use millrace_types::node_id::NodeId;
 use std::time::Duration;
 
 /// Leaves five extents of one record, and a group at offset 2.
 async fn fill_and_destroy(site: &mut Site) {
-    site.create(&[1]).await;
+    site.create(ONE_NODE).await;
     site.offload(5, 1).await;
     site.client.commit(2).await;
     sleep_ms(6_000).await;
@@ -21,7 +22,7 @@ async fn fill_and_destroy(site: &mut Site) {
 
 /// Verifies and restores the bucket. Both must name the `lost` object.
 async fn restore_without(old: &Site, lost: &str) -> (Site, RestoreReport) {
-    let new = old.successor(&[4]).await;
+    let new = old.successor(&[NodeId(4)]).await;
     assert_mentions(&new.verify().await, lost);
     let report = new.restore().await.unwrap();
     assert!(report.is_degraded);
@@ -96,7 +97,7 @@ fn hole_is_named_and_can_be_skipped_or_filled() {
 fn restore_rebuilds_a_lost_or_earlier_manifest() {
     for uploads_behind in [None, Some(1), Some(4)] {
         scenario(ONE_NODE, async |old| {
-            old.create(&[1]).await;
+            old.create(ONE_NODE).await;
             let (key, mut versions) = (&old.keys("manifest")[0], Vec::new());
             for _ in 0..5 {
                 old.offload(1, 1).await;
@@ -108,7 +109,7 @@ fn restore_rebuilds_a_lost_or_earlier_manifest() {
                 key,
                 uploads_behind.map(|count: usize| versions[count].clone()),
             );
-            let mut new = old.successor(&[4]).await;
+            let mut new = old.successor(&[NodeId(4)]).await;
             assert_mentions(&new.verify().await, "rebuilds the manifest");
             assert!(!new.restore().await.unwrap().is_degraded);
             new.produce(1).await;
@@ -124,7 +125,7 @@ fn restore_names_a_partition_whose_objects_are_all_lost() {
         for key in old.keys("").iter().filter(|key| key.starts_with("topics/")) {
             old.lose(key);
         }
-        let report = old.successor(&[4]).await.restore().await.unwrap();
+        let report = old.successor(&[NodeId(4)]).await.restore().await.unwrap();
         assert!(report.is_degraded);
         assert_mentions(&report.warnings, "had reached 5");
     });
@@ -151,7 +152,7 @@ fn restore_changes_nothing_until_the_list_of_topics_is_put_back() {
         fill_and_destroy(old).await;
         let key = section_key(old, "metadata");
         let (section, before) = (old.lose(&key), old.store.objects());
-        let mut new = old.successor(&[4]).await;
+        let mut new = old.successor(&[NodeId(4)]).await;
         assert_mentions(&[new.restore().await.unwrap_err()], "put catalog/ back");
         assert!(new.store.objects() == before);
         new.store.tamper(&key, Some(section));
@@ -163,7 +164,7 @@ fn restore_changes_nothing_until_the_list_of_topics_is_put_back() {
 #[test]
 fn group_offsets_are_not_ahead_of_the_output() {
     scenario(ONE_NODE, async |old| {
-        old.create(&[1]).await;
+        old.create(ONE_NODE).await;
         old.offload(1, 6).await;
         let mut output = Client::of("output");
         output.bootstrap = ONE_NODE;
@@ -182,7 +183,7 @@ fn group_offsets_are_not_ahead_of_the_output() {
         sleep_ms(5_000).await;
         old.destroy().await;
         old.store.heal();
-        let mut new = old.successor(&[4]).await;
+        let mut new = old.successor(&[NodeId(4)]).await;
         let report = new.restore().await.unwrap();
         assert_eq!((report.records, report.is_degraded), (6 + 3, false));
         assert_eq!(new.client.committed().await, 3);
@@ -193,10 +194,13 @@ fn group_offsets_are_not_ahead_of_the_output() {
 fn offsets_from_feature_level_5_are_restored_with_a_warning() {
     scenario_with(
         ONE_NODE,
-        |site| site.cluster.limit_feature_level(1, FeatureLevel::V5),
+        |site| {
+            site.cluster
+                .limit_feature_level(NodeId(1), FeatureLevel::V5)
+        },
         async |old| {
             fill_and_destroy(old).await;
-            let mut new = old.successor(&[4]).await;
+            let mut new = old.successor(&[NodeId(4)]).await;
             assert_mentions(&new.restore().await.unwrap().warnings, "feature level 6");
             assert_eq!(new.client.committed().await, 2);
             new.assert_settles(0..5).await;
@@ -207,7 +211,7 @@ fn offsets_from_feature_level_5_are_restored_with_a_warning() {
 #[test]
 fn offsets_are_salvaged_beside_an_older_root() {
     scenario(ONE_NODE, async |old| {
-        old.create(&[1]).await;
+        old.create(ONE_NODE).await;
         old.offload(3, 1).await;
         old.client.commit(1).await;
         sleep_ms(6_000).await;
@@ -216,7 +220,7 @@ fn offsets_are_salvaged_beside_an_older_root() {
         sleep_ms(20_000).await;
         old.destroy().await;
         old.tier.tamper(ROOT_KEY, Some(earlier));
-        let report = old.successor(&[4]).await.restore().await.unwrap();
+        let report = old.successor(&[NodeId(4)]).await.restore().await.unwrap();
         assert_mentions(&report.warnings, ".unverified");
     });
 }
@@ -226,7 +230,7 @@ fn repeated_restore_still_names_the_lost_end() {
     scenario(ONE_NODE, async |old| {
         fill_and_destroy(old).await;
         old.lose(&old.keys(".0")[4]);
-        let (new, ends) = (old.successor(&[4]).await, section_key(old, "ends"));
+        let (new, ends) = (old.successor(&[NodeId(4)]).await, section_key(old, "ends"));
         new.store
             .set_script(move |request| (request.key == ends).then_some(Fault::Rejected));
         assert_mentions(&[new.restore().await.unwrap_err()], "incomplete");
@@ -242,7 +246,7 @@ fn repeated_restore_still_names_the_lost_end() {
 fn status_names_the_partition_that_holds_back_group_offsets() {
     let with_long_interval = |site: &mut Site| site.tier.interval = Duration::from_secs(10);
     scenario_with(ONE_NODE, with_long_interval, async |site| {
-        site.create(&[1]).await;
+        site.create(ONE_NODE).await;
         site.store
             .set_script(|request| request.key.ends_with(".0").then_some(Fault::Rejected));
         site.produce(1).await;

@@ -6,13 +6,14 @@ use crate::sim::cluster::tiering::tests::fixture::*;
 use crate::sim::objects::{Condition, Fault, Method};
 use millrace_rt as rt;
 use millrace_tier::status::RestoreProgress;
+use millrace_types::node_id::NodeId;
 use std::time::Duration;
 
 const MIB: usize = 1 << 20;
 
 /// Leaves `batches` on disk, for one extent.
 async fn backlog(site: &mut Site, batches: usize, value_bytes: usize) {
-    site.create(&[1]).await;
+    site.create(ONE_NODE).await;
     site.set(&[
         ("internal.segment.bytes", "1000000000"),
         ("local.retention.bytes", "-2"),
@@ -105,7 +106,7 @@ fn throttled_node_sends_fewer_parts() {
 #[test]
 fn full_bucket_is_freed_by_deleting_records() {
     scenario(ONE_NODE, async |site| {
-        site.create(&[1]).await;
+        site.create(ONE_NODE).await;
         site.offload(3, 2).await;
         let expired = site.keys(".0");
         site.offload(2, 2).await;
@@ -129,7 +130,7 @@ fn full_bucket_is_freed_by_deleting_records() {
 #[test]
 fn full_bucket_is_freed_by_deleting_a_topic() {
     scenario(ONE_NODE, async |site| {
-        site.create(&[1]).await;
+        site.create(ONE_NODE).await;
         site.offload(3, 4).await;
         let directory = site.directory();
         let keys = || {
@@ -152,7 +153,7 @@ fn full_bucket_is_freed_by_deleting_a_topic() {
 fn age_of_pending_records_survives_restarts() {
     let prepare = |site: &mut Site| site.tier.interval = Duration::from_secs(120);
     scenario_with(ONE_NODE, prepare, async |site| {
-        site.create(&[1]).await;
+        site.create(ONE_NODE).await;
         site.append(batch(&[rt::wall_ms()], 100)).await;
         for waited_ms in [50_000, 100_000] {
             site.restart().await;
@@ -186,7 +187,7 @@ fn age_of_pending_records_survives_restarts() {
 #[test]
 fn bucket_that_was_freed_while_full_can_be_restored() {
     scenario(ONE_NODE, async |old| {
-        old.create(&[1]).await;
+        old.create(ONE_NODE).await;
         old.offload(3, 2).await;
         let expired = old.keys(".0");
         old.offload(2, 2).await;
@@ -199,7 +200,7 @@ fn bucket_that_was_freed_while_full_can_be_restored() {
         .await;
         old.destroy().await;
         old.store.set_quota(None);
-        let mut new = old.successor(&[4]).await;
+        let mut new = old.successor(&[NodeId(4)]).await;
         assert_mentions(&new.restore().await.unwrap().warnings, "offsets 0 to 5");
         until("the kept records are served", async || {
             new.fetch(6).await == Some(Ok(6))
@@ -212,7 +213,7 @@ fn bucket_that_was_freed_while_full_can_be_restored() {
 fn sweeps_and_retention_continue_while_a_full_bucket_rejects_the_trim() {
     let prepare = |site: &mut Site| site.tier.delete_delay = Duration::from_secs(20);
     scenario_with(ONE_NODE, prepare, async |site| {
-        site.create(&[1]).await;
+        site.create(ONE_NODE).await;
         site.offload(3, 1).await;
         let dropped = site.keys(".index");
         site.set(&[("local.retention.bytes", "-2")]).await;
@@ -247,7 +248,7 @@ fn restore_waits_while_partitions_keep_coming_online() {
         .await;
         sleep_ms(5_000).await;
         old.destroy().await;
-        let new = old.successor(&[4]).await;
+        let new = old.successor(&[NodeId(4)]).await;
         new.store.set_bandwidth(Some(1_500));
         let restore = new.restore();
         let is_checked = |progress: RestoreProgress| progress.checked == 600;

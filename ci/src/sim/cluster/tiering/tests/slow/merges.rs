@@ -8,6 +8,7 @@ use crate::sim::objects::{Fault, Method};
 use millrace_meta::FeatureLevel;
 use millrace_rt as rt;
 use millrace_tier::Depth;
+use millrace_types::node_id::NodeId;
 use std::time::Duration;
 
 fn merging(extents: usize) -> impl FnOnce(&mut Site) {
@@ -40,7 +41,7 @@ fn quiet_partition_is_replayed_with_few_requests() {
         without_sweeps(site);
     };
     scenario_with(ONE_NODE, prepare, async |site| {
-        site.create(&[1]).await;
+        site.create(ONE_NODE).await;
         sleep_ms(1_000).await;
         site.store.take_requests();
         upload_singly(site, 192).await;
@@ -67,7 +68,7 @@ fn quiet_partition_is_replayed_with_few_requests() {
 #[test]
 fn cached_blocks_of_sources_give_way_to_the_merged_one() {
     scenario_with(ONE_NODE, merging(8), async |site| {
-        site.create(&[1]).await;
+        site.create(ONE_NODE).await;
         site.offload(6, 1).await;
         // The second block is consumed, and the later ones are read ahead.
         assert_eq!(site.fetch(1).await, Some(Ok(1)));
@@ -89,7 +90,7 @@ fn sources_outlast_a_deletion_that_was_recorded_before_their_merge() {
         site.tier.delete_delay = Duration::from_secs(60);
     };
     scenario_with(ONE_NODE, prepare, async |site| {
-        site.create(&[1]).await;
+        site.create(ONE_NODE).await;
         upload_singly(site, 7).await;
         let sources = referenced(site, ".index").split_off(1);
         assert_eq!(sources.len(), 3);
@@ -111,7 +112,7 @@ fn sources_outlast_a_deletion_that_was_recorded_before_their_merge() {
 #[test]
 fn merge_does_not_prolong_a_short_retention() {
     scenario_with(ONE_NODE, merging(8), async |site| {
-        site.create(&[1]).await;
+        site.create(ONE_NODE).await;
         site.set(&[("retention.ms", "20000")]).await;
         upload_singly(site, 12).await;
         assert_eq!(referenced(site, ".index").len(), 12);
@@ -122,10 +123,11 @@ fn merge_does_not_prolong_a_short_retention() {
 fn nothing_is_merged_below_feature_level_6() {
     let prepare = |site: &mut Site| {
         merging(2)(site);
-        site.cluster.limit_feature_level(1, FeatureLevel::V5);
+        site.cluster
+            .limit_feature_level(NodeId(1), FeatureLevel::V5);
     };
     scenario_with(ONE_NODE, prepare, async |site| {
-        site.create(&[1]).await;
+        site.create(ONE_NODE).await;
         upload_singly(site, 4).await;
         assert_eq!(referenced(site, ".index").len(), 4);
     });
@@ -136,7 +138,7 @@ fn failure_of_any_request_of_a_merge_loses_nothing() {
     for failing in 0..9 {
         for fault in [Fault::Rejected, Fault::ResponseLost] {
             scenario_with(ONE_NODE, merging(3), async |site| {
-                site.create(&[1]).await;
+                site.create(ONE_NODE).await;
                 site.offload(2, 1).await;
                 let (mut is_merging, mut seen) = (false, 0);
                 site.set(&[("local.retention.bytes", "-2")]).await;
@@ -163,7 +165,7 @@ fn failure_of_any_request_of_a_merge_loses_nothing() {
 #[test]
 fn lost_source_is_reported_and_stops_no_upload() {
     scenario_with(ONE_NODE, merging(4), async |site| {
-        site.create(&[1]).await;
+        site.create(ONE_NODE).await;
         site.offload(3, 1).await;
         let key = site.keys(".0").remove(0);
         let content = site.store.objects()[&key].clone();
@@ -185,7 +187,7 @@ fn restore_takes_the_sources_of_a_merge_that_a_backup_lacks() {
         site.tier.delete_delay = Duration::from_secs(3600);
     };
     scenario_with(ONE_NODE, prepare, async |old| {
-        old.create(&[1]).await;
+        old.create(ONE_NODE).await;
         upload_singly(old, 4).await;
         old.destroy().await;
         for suffix in [".0", ".index"] {
@@ -194,7 +196,7 @@ fn restore_takes_the_sources_of_a_merge_that_a_backup_lacks() {
             };
             old.lose(merged);
         }
-        let mut new = old.successor(&[4]).await;
+        let mut new = old.successor(&[NodeId(4)]).await;
         assert_eq!(new.restore().await.unwrap().records, 4);
         new.assert_settles(0..4).await;
     });
@@ -203,7 +205,7 @@ fn restore_takes_the_sources_of_a_merge_that_a_backup_lacks() {
 #[test]
 fn failed_merge_is_not_repeated_after_every_upload() {
     scenario_with(ONE_NODE, merging(8), async |site| {
-        site.create(&[1]).await;
+        site.create(ONE_NODE).await;
         upload_singly(site, 7).await;
         site.store.set_script(|request| {
             (request.method == Method::Get && request.key.ends_with(".0"))
@@ -227,7 +229,7 @@ fn verification_is_not_misled_by_a_concurrent_merge() {
         site.tier.delete_delay = Duration::ZERO;
     };
     scenario_with(ONE_NODE, prepare, async |site| {
-        site.create(&[1]).await;
+        site.create(ONE_NODE).await;
         upload_singly(site, 3).await;
         // The survey's reads of the parts arrive after the merge and its sweep.
         let mut delayed = 3;
@@ -247,17 +249,17 @@ fn verification_is_not_misled_by_a_concurrent_merge() {
 #[test]
 fn drill_keeps_its_records_when_the_owner_merges_them_with_later_ones() {
     scenario_with(ONE_NODE, merging(8), async |owner| {
-        owner.create(&[1]).await;
+        owner.create(ONE_NODE).await;
         upload_singly(owner, 4).await;
         sleep_ms(3_000).await;
         owner.tier.is_read_only = true;
-        let mut drill = owner.successor(&[4]).await;
-        let broker = drill.cluster.broker(4);
+        let mut drill = owner.successor(&[NodeId(4)]).await;
+        let broker = drill.cluster.broker(NodeId(4));
         let restoring = async move { broker.tiering().restore_read_only(Default::default()).await };
         drill
             .cluster
             .sim
-            .spawn_on(machine(4), restoring)
+            .spawn_on(machine(NodeId(4)), restoring)
             .await
             .unwrap();
         upload_singly(owner, 4).await;
@@ -280,7 +282,7 @@ fn drill_keeps_its_records_when_the_owner_merges_them_with_later_ones() {
 #[test]
 fn merged_extent_is_not_merged_again() {
     scenario_with(ONE_NODE, merging(4), async |site| {
-        site.create(&[1]).await;
+        site.create(ONE_NODE).await;
         upload_singly(site, 4).await;
         site.restart().await;
         upload_singly(site, 3).await;

@@ -8,7 +8,7 @@ use millrace_tier::store::{Precondition, Progress};
 
 fn with_extent(steps: impl AsyncFnOnce(&mut Site)) {
     scenario(ONE_NODE, async |site| {
-        site.create(&[1]).await;
+        site.create(ONE_NODE).await;
         site.offload(1, 2).await;
         steps(site).await;
     });

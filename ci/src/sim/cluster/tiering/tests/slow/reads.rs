@@ -7,6 +7,7 @@ use crate::sim::cluster::tiering::requests::{EARLIEST_LOCAL, LATEST};
 use crate::sim::cluster::tiering::tests::fixture::*;
 use crate::sim::objects::Fault;
 use millrace_rt as rt;
+use millrace_types::node_id::NodeId;
 use millrace_wire::ErrorCode;
 use millrace_wire::list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
 use std::time::Duration;
@@ -18,10 +19,10 @@ const EARLIEST_PENDING_UPLOAD: i64 = -6;
 /// Removes, corrupts and replaces the oldest object of a kind, and puts it back each time.
 fn check_lost_object(suffix: &str) {
     scenario(ONE_NODE, async |site| {
-        site.create(&[1]).await;
+        site.create(ONE_NODE).await;
         site.offload(7, 1).await;
         for damage in ["missing", "flipped", "truncated", "misplaced"] {
-            site.cluster.stop(1).await.unwrap();
+            site.cluster.stop(NodeId(1)).await.unwrap();
             sleep_ms(100).await;
             let objects = site.store.objects();
             let mut of_kind = objects.iter().filter(|(key, _)| key.ends_with(suffix));
@@ -78,7 +79,7 @@ fn lost_index_is_a_storage_error() {
 #[test]
 fn lookups_by_time_cover_both_tiers() {
     scenario(ONE_NODE, async |site| {
-        site.create(&[1]).await;
+        site.create(ONE_NODE).await;
         let batches = [
             [10, 30, 20],
             [5, 5, 5],
@@ -155,7 +156,7 @@ fn fetch_serves_all_remote_partitions_and_delays_no_local_one() {
 #[test]
 fn share_group_starts_in_the_bucket() {
     scenario(ONE_NODE, async |site| {
-        site.create(&[1]).await;
+        site.create(ONE_NODE).await;
         site.offload(2, 10).await;
         ShareMember::join(&site.cluster)
             .await
@@ -168,7 +169,7 @@ fn share_group_starts_in_the_bucket() {
 #[test]
 fn batch_larger_than_the_memory_for_tiering_is_uploaded_and_read() {
     scenario(ONE_NODE, async |site| {
-        site.create(&[1]).await;
+        site.create(ONE_NODE).await;
         site.set(&[
             ("internal.segment.bytes", "3000000"),
             ("max.message.bytes", "3000000"),
@@ -185,7 +186,7 @@ fn batch_larger_than_the_memory_for_tiering_is_uploaded_and_read() {
 #[test]
 fn hung_read_is_sent_again() {
     scenario(ONE_NODE, async |site| {
-        site.create(&[1]).await;
+        site.create(ONE_NODE).await;
         site.offload(1, 4).await;
         let mut fault = Some(Fault::Hung);
         site.store
@@ -227,7 +228,7 @@ fn time_lookups_of_different_topic_entries_are_concurrent() {
             ..Default::default()
         };
         let began = rt::now();
-        let response = call(1, &request, 4).await;
+        let response = call(NodeId(1), &request, 4).await;
         assert!((rt::now() - began).as_millis() as u64 / REQUEST_MS <= 8);
         for (index, topic) in (0..).zip(response.topics) {
             let found = &topic.partitions[0];

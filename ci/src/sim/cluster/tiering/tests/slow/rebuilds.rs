@@ -7,15 +7,16 @@ use crate::sim::cluster::tiering::tests::fixture::*;
 use crate::sim::objects::{Condition, Fault, Method};
 use millrace_meta::FeatureLevel;
 use millrace_tier::codec;
+use millrace_types::node_id::NodeId;
 use std::time::Duration;
 
 #[test]
 fn lost_manifests_and_pages_are_rebuilt() {
     scenario_with(
         ONE_NODE,
-        |site| site.cluster.set_shards(1, 8),
+        |site| site.cluster.set_shards(NodeId(1), 8),
         async |site| {
-            site.create(&[1]).await;
+            site.create(ONE_NODE).await;
             site.offload(5, 1).await;
             site.delete_records(1).await;
             for (end, (suffix, content, restarts)) in (5..).zip([
@@ -44,7 +45,7 @@ fn rebuild_passes_over_failed_uploads() {
         ONE_NODE,
         |site| site.tier.delete_delay = Duration::from_secs(3600),
         async |site| {
-            site.create(&[1]).await;
+            site.create(ONE_NODE).await;
             site.offload(1, 1).await;
             let mut swaps = 0;
             site.store.set_script(move |request| {
@@ -89,7 +90,7 @@ fn rebuild_passes_over_failed_uploads() {
 fn gap_is_reported_and_kept_until_its_index_is_put_back() {
     for lost in [0, 2] {
         scenario(ONE_NODE, async |site| {
-            site.create(&[1]).await;
+            site.create(ONE_NODE).await;
             site.offload(5, 1).await;
             site.tier.ledger().allows_gaps = true;
             let (parts, key) = (site.keys(".0"), &site.keys(".index")[lost]);
@@ -123,7 +124,7 @@ fn records_that_the_bucket_has_lost_are_uploaded_again() {
 
 /// Four extents of one batch each, all still on disk.
 async fn upload_and_keep(site: &mut Site) {
-    site.create(&[1]).await;
+    site.create(ONE_NODE).await;
     site.set(&[("local.retention.bytes", "-2")]).await;
     for _ in 0..4 {
         site.produce(1).await;
@@ -206,7 +207,7 @@ fn repair_with_copying_disabled_keeps_the_later_uploads() {
         assert_mentions(&site.problems().await, key);
         site.destroy().await;
 
-        let mut restored = site.successor(&[4]).await;
+        let mut restored = site.successor(&[NodeId(4)]).await;
         assert_mentions(&restored.restore().await.unwrap().warnings, key);
         site.tier.tamper(key, Some(part));
         restored.assert_settles(0..4).await;
@@ -224,7 +225,7 @@ fn restore_names_the_uploads_that_a_repair_has_left_out() {
         site.await_sweeps().await;
         site.destroy().await;
 
-        let report = site.successor(&[4]).await.restore().await.unwrap();
+        let report = site.successor(&[NodeId(4)]).await.restore().await.unwrap();
         assert_mentions(&report.warnings, "offsets 3 to 3 are not restored");
     });
 }
@@ -232,7 +233,7 @@ fn restore_names_the_uploads_that_a_repair_has_left_out() {
 #[test]
 fn corrupt_part_next_to_a_hole_is_uploaded_again() {
     scenario(ONE_NODE, async |site| {
-        site.create(&[1]).await;
+        site.create(ONE_NODE).await;
         site.offload(3, 1).await;
         site.set(&[("local.retention.bytes", "-2")]).await;
         site.produce(2).await;
@@ -254,7 +255,7 @@ fn corrupt_part_next_to_a_hole_is_uploaded_again() {
 #[test]
 fn status_shows_what_verify_finds_until_it_is_put_back() {
     scenario(ONE_NODE, async |site| {
-        site.create(&[1]).await;
+        site.create(ONE_NODE).await;
         site.offload(4, 1).await;
         let key = &site.keys(".0")[1];
         let part = site.lose(key);
@@ -270,7 +271,7 @@ fn status_shows_what_verify_finds_until_it_is_put_back() {
 #[test]
 fn hole_across_the_local_start_repeats_no_upload() {
     scenario(ONE_NODE, async |site| {
-        site.create(&[1]).await;
+        site.create(ONE_NODE).await;
         site.set(&[
             ("local.retention.bytes", "-2"),
             ("remote.log.copy.disable", "true"),
@@ -303,16 +304,16 @@ fn hole_across_the_local_start_repeats_no_upload() {
 #[test]
 fn unclean_leader_continues_after_the_objects_of_an_earlier_manifest() {
     scenario(&NODES, async |site| {
-        site.create(&[1, 2]).await;
+        site.create(&NODES[..2]).await;
         site.offload(1, 2).await;
         let key = &site.keys("manifest")[0];
         let earlier = site.store.objects()[key].clone();
-        site.cluster.stop(2).await.unwrap();
+        site.cluster.stop(NodeId(2)).await.unwrap();
         site.offload(3, 2).await;
         site.tier.tamper(key, Some(earlier));
-        site.elect_unclean(2).await;
+        site.elect_unclean(NodeId(2)).await;
         site.produce(1).await;
-        site.lead(1).await;
+        site.lead(NodeId(1)).await;
         site.assert_settles(0..9).await;
     });
 }
@@ -320,7 +321,7 @@ fn unclean_leader_continues_after_the_objects_of_an_earlier_manifest() {
 #[test]
 fn manifest_of_a_newer_release_is_rebuilt_only_once_it_is_deleted() {
     scenario(ONE_NODE, async |site| {
-        site.create(&[1]).await;
+        site.create(ONE_NODE).await;
         site.offload(3, 1).await;
         let (key, newer) = (&site.keys("manifest")[0], codec::encode(&["unknown"]));
         site.tier.tamper(key, Some(newer.clone()));
@@ -335,7 +336,7 @@ fn manifest_of_a_newer_release_is_rebuilt_only_once_it_is_deleted() {
 #[test]
 fn advice_for_a_lost_or_older_root_keeps_all_records() {
     scenario(ONE_NODE, async |site| {
-        site.create(&[1]).await;
+        site.create(ONE_NODE).await;
         let earlier = site.store.objects()["cluster"].clone();
         for (content, end) in [(None, 3), (Some(earlier), 6)] {
             site.offload(3, 1).await;
@@ -355,9 +356,12 @@ fn advice_for_a_lost_or_older_root_keeps_all_records() {
 fn feature_level_5_rebuilds_only_a_complete_manifest() {
     scenario_with(
         ONE_NODE,
-        |site| site.cluster.limit_feature_level(1, FeatureLevel::V5),
+        |site| {
+            site.cluster
+                .limit_feature_level(NodeId(1), FeatureLevel::V5)
+        },
         async |site| {
-            site.create(&[1]).await;
+            site.create(ONE_NODE).await;
             site.offload(5, 1).await;
             let key = &site.keys(".index")[2];
             let index = site.lose(key);

@@ -6,10 +6,11 @@ use crate::sim::cluster::tiering::requests::EARLIEST_LOCAL;
 use crate::sim::cluster::tiering::tests::fixture::*;
 use crate::sim::objects::{Condition, Fault, Method};
 use millrace_rt::sim::CrashPolicy;
+use millrace_types::node_id::NodeId;
 
 /// The bucket gets six records, and a group offset beyond them.
 async fn fill(site: &mut Site) {
-    site.create(&[1]).await;
+    site.create(ONE_NODE).await;
     site.offload(3, 2).await;
     site.delete_records(1).await;
     site.client.commit(9).await;
@@ -20,8 +21,8 @@ async fn fill(site: &mut Site) {
 fn restore_downloads_no_records_and_can_be_repeated() {
     scenario(ONE_NODE, async |old| {
         fill(old).await;
-        old.cluster.remove(1);
-        let mut new = old.successor(&[3, 4, 5]).await;
+        old.cluster.remove(NodeId(1));
+        let mut new = old.successor(&[NodeId(3), NodeId(4), NodeId(5)]).await;
         new.store.take_requests();
         assert!(!new.restore().await.unwrap().was_owner);
         assert!(
@@ -38,8 +39,10 @@ fn restore_downloads_no_records_and_can_be_repeated() {
         new.offload(1, 2).await;
         new.assert_settles(1..10).await;
 
-        (3..=5).for_each(|node| new.cluster.remove(node));
-        let mut third = new.successor(&[2]).await;
+        (3..=5)
+            .map(NodeId)
+            .for_each(|node| new.cluster.remove(node));
+        let mut third = new.successor(&[NodeId(2)]).await;
         third.restore().await.unwrap();
         assert_eq!(third.client.committed().await, 7);
         third.assert_settles(1..10).await;
@@ -52,8 +55,8 @@ fn restore_survives_a_crash_at_each_request() {
     for crash_after_ms in (5..).step_by(30) {
         scenario(ONE_NODE, async |old| {
             fill(old).await;
-            old.cluster.remove(1);
-            let mut new = old.successor(&[4]).await;
+            old.cluster.remove(NodeId(1));
+            let mut new = old.successor(&[NodeId(4)]).await;
             let restoring = new.restore();
             sleep_ms(crash_after_ms).await;
             new.restart().await;
@@ -74,8 +77,8 @@ fn restore_survives_a_crash_at_each_request() {
 fn restore_completes_with_a_flaky_store() {
     scenario(ONE_NODE, async |old| {
         fill(old).await;
-        old.cluster.remove(1);
-        let mut new = old.successor(&[4]).await;
+        old.cluster.remove(NodeId(1));
+        let mut new = old.successor(&[NodeId(4)]).await;
         new.store
             .set_script(|request| (request.method == Method::Put).then_some(Fault::Repeated));
         let _may_fail = new.restore().await;
@@ -92,7 +95,7 @@ fn restore_completes_with_a_flaky_store() {
 fn restore_fences_a_cluster_that_still_runs() {
     scenario(ONE_NODE, async |old| {
         fill(old).await;
-        let mut new = old.successor(&[4]).await;
+        let mut new = old.successor(&[NodeId(4)]).await;
         new.restore().await.unwrap();
         old.produce(4).await;
         old.await_problem().await;
@@ -106,7 +109,7 @@ fn restore_fences_a_cluster_that_still_runs() {
         ])
         .await;
         sleep_ms(12_000).await;
-        old.cluster.remove(1);
+        old.cluster.remove(NodeId(1));
         new.assert_settles(1..9).await;
     });
 }
@@ -115,11 +118,11 @@ fn restore_fences_a_cluster_that_still_runs() {
 fn second_cluster_leaves_the_bucket_alone() {
     scenario(ONE_NODE, async |old| {
         fill(old).await;
-        old.cluster.remove(1);
+        old.cluster.remove(NodeId(1));
         sleep_ms(100).await;
         let before = old.store.objects();
-        let mut other = old.successor(&[4]).await;
-        create_via(4, &[&[4]], 1).await;
+        let mut other = old.successor(&[NodeId(4)]).await;
+        create_via(NodeId(4), &[&[NodeId(4)]], 1).await;
         other.produce(2).await;
         sleep_ms(12_000).await;
         other.await_problem().await;
@@ -135,20 +138,20 @@ fn second_cluster_leaves_the_bucket_alone() {
 fn stale_backup_changes_nothing_until_it_is_restored() {
     scenario(ONE_NODE, async |site| {
         fill(site).await;
-        site.cluster.stop(1).await.unwrap();
-        let backup = site.cluster.copy_disk(1);
+        site.cluster.stop(NodeId(1)).await.unwrap();
+        let backup = site.cluster.copy_disk(NodeId(1));
         site.start().await;
         site.offload(3, 2).await;
-        site.cluster.kill(1, CrashPolicy::Process);
+        site.cluster.kill(NodeId(1), CrashPolicy::Process);
         sleep_ms(100).await;
         let before = site.store.objects();
-        site.cluster.exchange_disk(1, backup);
+        site.cluster.exchange_disk(NodeId(1), backup);
         site.start().await;
-        assert!(produce_to(1, (7, 0), 1).await.is_err());
+        assert!(produce_to(NodeId(1), (7, 0), 1).await.is_err());
         site.set(&[("retention.ms", "1")]).await;
         sleep_ms(12_000).await;
         site.await_problem().await;
-        assert!(produce_to(1, (7, 0), 1).await.is_err());
+        assert!(produce_to(NodeId(1), (7, 0), 1).await.is_err());
         assert!(site.store.objects() == before);
         site.set(&[("retention.ms", "-1")]).await;
         site.restore().await.unwrap();

@@ -8,12 +8,13 @@ use crate::sim::cluster::tiering::tests::fixture::*;
 use crate::sim::objects::{Condition, Fault, Method};
 use millrace_rt as rt;
 use millrace_rt::sim::CrashPolicy;
+use millrace_types::node_id::NodeId;
 use millrace_wire::ErrorCode;
 
 #[test]
 fn delete_records_does_not_wait_for_the_bucket() {
     scenario(ONE_NODE, async |site| {
-        site.create(&[1]).await;
+        site.create(ONE_NODE).await;
         site.offload(5, 2).await;
         site.store.set_condition(Condition::Down);
         site.delete_records(3).await;
@@ -39,7 +40,7 @@ fn delete_records_does_not_wait_for_the_bucket() {
 fn outage_keeps_local_records_until_they_expire() {
     for restarts in [false, true] {
         scenario(ONE_NODE, async |site| {
-            site.create(&[1]).await;
+            site.create(ONE_NODE).await;
             site.offload(1, 4).await;
             site.store.set_condition(Condition::Down);
             site.produce(4).await;
@@ -64,7 +65,7 @@ fn outage_keeps_local_records_until_they_expire() {
 #[test]
 fn expired_segment_takes_no_unexpired_extent_with_it() {
     scenario(ONE_NODE, async |site| {
-        site.create(&[1]).await;
+        site.create(ONE_NODE).await;
         site.set(&[("retention.ms", "3600000")]).await;
         site.offload(1, 4).await;
         site.append(batch(&[1_000], VALUE_BYTES)).await;
@@ -83,7 +84,7 @@ fn expired_segment_takes_no_unexpired_extent_with_it() {
 #[test]
 fn size_counts_each_offset_once_and_no_failed_upload() {
     scenario(ONE_NODE, async |site| {
-        site.create(&[1]).await;
+        site.create(ONE_NODE).await;
         // Ten batches and a bit, all of them in both tiers.
         site.set(&[
             ("retention.bytes", "32000"),
@@ -115,7 +116,7 @@ fn size_counts_each_offset_once_and_no_failed_upload() {
 #[test]
 fn uploaded_records_leave_the_disk_after_a_failover_during_an_outage() {
     scenario(&NODES, async |site| {
-        site.create(&[1, 2, 3]).await;
+        site.create(&NODES).await;
         site.set(&[("local.retention.bytes", "-2")]).await;
         site.produce(6).await;
         site.await_upload().await;
@@ -123,7 +124,7 @@ fn uploaded_records_leave_the_disk_after_a_failover_during_an_outage() {
         site.store.set_condition(Condition::Down);
         site.produce(4).await;
         site.restart().await;
-        site.lead(2).await;
+        site.lead(NodeId(2)).await;
         site.set(&[("local.retention.bytes", "1")]).await;
         site.await_local_start(5).await;
         sleep_ms(5_000).await;
@@ -135,7 +136,7 @@ fn uploaded_records_leave_the_disk_after_a_failover_during_an_outage() {
 #[test]
 fn future_timestamp_does_not_keep_uploaded_segments_on_disk() {
     scenario(ONE_NODE, async |site| {
-        site.create(&[1]).await;
+        site.create(ONE_NODE).await;
         site.set(&[
             ("local.retention.bytes", "-2"),
             ("local.retention.ms", "10000"),
@@ -153,7 +154,7 @@ fn future_timestamp_does_not_keep_uploaded_segments_on_disk() {
 }
 
 /// Uploads 64 segments of a MiB, which stay on disk.
-async fn fill_cache(site: &mut Site, replicas: &[i32]) {
+async fn fill_cache(site: &mut Site, replicas: &[NodeId]) {
     site.create(replicas).await;
     site.set(&[
         ("local.retention.bytes", "-2"),
@@ -170,14 +171,14 @@ async fn fill_cache(site: &mut Site, replicas: &[i32]) {
 #[test]
 fn uploaded_segments_are_evicted_before_the_disk_is_full() {
     scenario_with(ONE_NODE, at_full_size, async |site| {
-        fill_cache(site, &[1]).await;
-        let disk = site.cluster.sim.disk_of(machine(1));
+        fill_cache(site, &[NodeId(1)]).await;
+        let disk = site.cluster.sim.disk_of(machine(NodeId(1)));
         let mut capacity = disk.used() + (1 << 30);
         while site.offset(EARLIEST_LOCAL).await == 0 {
             capacity -= 4 << 20;
             disk.set_capacity(capacity);
             sleep_ms(1_000).await;
-            assert!(!report(&site.cluster, 1).await.is_disk_full);
+            assert!(!report(&site.cluster, NodeId(1)).await.is_disk_full);
         }
         sleep_ms(10_000).await;
         assert!(
@@ -199,8 +200,8 @@ fn uploaded_segments_are_evicted_before_the_disk_is_full() {
 #[test]
 fn leader_evicts_for_a_follower_whose_disk_is_full() {
     scenario_with(&NODES, at_full_size, async |site| {
-        fill_cache(site, &[1, 2, 3]).await;
-        let disk = site.cluster.sim.disk_of(machine(3));
+        fill_cache(site, &[1, 2, 3].map(NodeId)).await;
+        let disk = site.cluster.sim.disk_of(machine(NodeId(3)));
         let used = disk.used();
         disk.set_capacity(used + (16 << 20));
         until("the follower frees space", async || {
@@ -214,10 +215,10 @@ fn leader_evicts_for_a_follower_whose_disk_is_full() {
 #[test]
 fn stopped_follower_with_a_full_disk_causes_no_eviction() {
     scenario(&NODES, async |site| {
-        site.create(&[1, 2, 3]).await;
+        site.create(&NODES).await;
         site.set(&[("local.retention.bytes", "-2")]).await;
-        fill_disk(&site.cluster, 3).await;
-        site.cluster.kill(3, CrashPolicy::Process);
+        fill_disk(&site.cluster, NodeId(3)).await;
+        site.cluster.kill(NodeId(3), CrashPolicy::Process);
         sleep_ms(10_000).await;
         site.produce(4).await;
         site.await_upload().await;
@@ -230,14 +231,14 @@ fn stopped_follower_with_a_full_disk_causes_no_eviction() {
 fn eviction_continues_after_a_restart_during_an_outage_but_not_without_a_bucket() {
     for (fault, evicts) in [(Fault::Rejected, true), (Fault::NoBucket, false)] {
         scenario(ONE_NODE, async |site| {
-            site.create(&[1]).await;
+            site.create(ONE_NODE).await;
             site.set(&[("local.retention.bytes", "-2")]).await;
             site.produce(6).await;
             site.await_upload().await;
             sleep_ms(1_000).await;
             site.store.set_script(move |_| Some(fault));
             site.restart().await;
-            fill_disk(&site.cluster, 1).await;
+            fill_disk(&site.cluster, NodeId(1)).await;
             sleep_ms(50_000).await;
             assert_eq!(site.offset(EARLIEST_LOCAL).await > 0, evicts, "{fault:?}");
         });
@@ -247,7 +248,7 @@ fn eviction_continues_after_a_restart_during_an_outage_but_not_without_a_bucket(
 #[test]
 fn expired_records_in_the_journal_do_not_count_as_local() {
     scenario(ONE_NODE, async |site| {
-        site.create(&[1]).await;
+        site.create(ONE_NODE).await;
         site.set(&[("local.retention.ms", "1000")]).await;
         site.produce(3).await;
         site.await_local_start(3).await;

@@ -6,6 +6,7 @@ use crate::sim::cluster::tiering::requests::{EARLIEST, EARLIEST_LOCAL};
 use crate::sim::cluster::tiering::tests::fixture::*;
 use crate::sim::objects::{Condition, Fault, Method};
 use millrace_meta::FeatureLevel;
+use millrace_types::node_id::NodeId;
 
 const DISABLE: [(&str, &str); 2] = [
     ("remote.storage.enable", "false"),
@@ -31,7 +32,7 @@ async fn await_purge(site: &Site, directory: &str) {
 #[test]
 fn invalid_combinations_are_rejected() {
     scenario(ONE_NODE, async |site| {
-        site.create(&[1]).await;
+        site.create(ONE_NODE).await;
         assert_rejected(site, &[("cleanup.policy", "compact")], "compact").await;
         assert_rejected(site, &[("cleanup.policy", "compact,delete")], "compact").await;
         assert_rejected(site, &DISABLE[..1], "remote.log.delete.on.disable").await;
@@ -71,9 +72,12 @@ fn invalid_combinations_are_rejected() {
 fn feature_level_4_leaves_the_bucket_alone() {
     scenario_with(
         ONE_NODE,
-        |site| site.cluster.limit_feature_level(1, FeatureLevel::V4),
+        |site| {
+            site.cluster
+                .limit_feature_level(NodeId(1), FeatureLevel::V4)
+        },
         async |site| {
-            create_via(1, &[&[1]], 1).await;
+            create_via(NodeId(1), &[&[NodeId(1)]], 1).await;
             sleep_ms(3_000).await;
             assert_rejected(site, &[ENABLE], "level").await;
             assert!(site.store.objects().is_empty());
@@ -84,7 +88,7 @@ fn feature_level_4_leaves_the_bucket_alone() {
 #[test]
 fn disabled_copying_keeps_remote_records_readable() {
     scenario(ONE_NODE, async |site| {
-        site.create(&[1]).await;
+        site.create(ONE_NODE).await;
         site.offload(1, 5).await;
         site.set(&[
             ("remote.log.copy.disable", "true"),
@@ -103,16 +107,16 @@ fn disabled_copying_keeps_remote_records_readable() {
 #[test]
 fn enabling_again_leaves_no_gap() {
     scenario(&NODES, async |site| {
-        site.create(&[1, 2]).await;
+        site.create(&NODES[..2]).await;
         site.offload(1, 3).await;
         // The replicas get different local starts.
-        site.cluster.stop(2).await.unwrap();
+        site.cluster.stop(NodeId(2)).await.unwrap();
         site.offload(1, 5).await;
         let (directory, start) = (site.directory(), site.offset(EARLIEST_LOCAL).await);
         site.set(&DISABLE).await;
         site.produce(2).await;
         assert_eq!(site.offset(EARLIEST).await, start);
-        site.lead(2).await;
+        site.lead(NodeId(2)).await;
         site.assert_log(start..10).await;
         site.set(&[ENABLE]).await;
         until("the topic has another tier ID", async || {
@@ -128,7 +132,7 @@ fn enabling_again_leaves_no_gap() {
 #[test]
 fn deleted_topic_is_purged_despite_an_outage_and_a_late_write() {
     scenario(ONE_NODE, async |site| {
-        site.create(&[1]).await;
+        site.create(ONE_NODE).await;
         site.offload(5, 1).await;
         let directory = site.directory();
         site.store.set_script(|request| {
@@ -148,7 +152,7 @@ fn deleted_topic_is_purged_despite_an_outage_and_a_late_write() {
 
         site.store.set_condition(Condition::Flaky(5));
         site.client = Default::default();
-        site.create(&[1]).await;
+        site.create(ONE_NODE).await;
         site.offload(1, 2).await;
         site.assert_settles(0..2).await;
     });

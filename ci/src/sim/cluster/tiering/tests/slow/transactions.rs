@@ -10,6 +10,7 @@ use crate::sim::cluster::tiering::tests::fixture::*;
 use crate::sim::objects::Condition;
 use bytes::Bytes;
 use millrace_rt as rt;
+use millrace_types::node_id::NodeId;
 use millrace_wire::Request;
 use millrace_wire::add_partitions_to_txn::{AddPartitionsToTxnRequest, AddPartitionsToTxnTopic};
 use millrace_wire::batch::Batch;
@@ -47,7 +48,7 @@ async fn call_coordinator<R: Request>(
             return Err("no coordinator".into());
         }
         let response = client
-            .call(found.node_id, request, 1)
+            .call(NodeId(found.node_id), request, 1)
             .await
             .map_err(|_| "no response")?;
         match code(&response) {
@@ -171,16 +172,16 @@ async fn end_outside_the_bucket(
 fn unclean_leader_completes_a_spanning_transaction() {
     for committed in [false, true] {
         scenario(&NODES, async |site| {
-            site.create(&[1, 2]).await;
+            site.create(&NODES[..2]).await;
             let spanning = Transaction::begin(site, "spanning").await;
-            site.cluster.stop(2).await.unwrap();
+            site.cluster.stop(NodeId(2)).await.unwrap();
             end_outside_the_bucket(site, spanning, committed).await;
-            site.elect_unclean(2).await;
+            site.elect_unclean(NodeId(2)).await;
             site.produce(1).await;
             let last = site.offset(LATEST).await - 1;
             let expected = if committed { vec![0, last] } else { vec![last] };
             assert_eq!(read_committed(site, 0).await, expected);
-            site.lead(1).await;
+            site.lead(NodeId(1)).await;
             site.assert_settles(0..last + 1).await;
             assert_eq!(read_committed(site, 0).await, expected);
         });
@@ -192,7 +193,7 @@ fn restore_keeps_the_outcome_of_a_spanning_transaction() {
     for (committed, loses_manifest) in [(false, false), (true, false), (false, true), (true, true)]
     {
         scenario(ONE_NODE, async |old| {
-            old.create(&[1]).await;
+            old.create(ONE_NODE).await;
             let spanning = Transaction::begin(old, "spanning").await;
             let used = end_outside_the_bucket(old, spanning, committed)
                 .await
@@ -201,7 +202,7 @@ fn restore_keeps_the_outcome_of_a_spanning_transaction() {
             if loses_manifest {
                 old.lose(&old.keys("manifest")[0]);
             }
-            let new = &mut old.successor(&[4]).await;
+            let new = &mut old.successor(&[NodeId(4)]).await;
             new.restore().await.unwrap();
             let next = Transaction::begin(new, "spanning").await;
             assert!(next.producer_id > used);
@@ -218,14 +219,14 @@ fn restore_keeps_the_outcome_of_a_spanning_transaction() {
 #[test]
 fn new_replica_uploads_the_rest_of_an_aborted_transaction() {
     scenario(&NODES, async |site| {
-        site.create(&[1]).await;
+        site.create(ONE_NODE).await;
         let mut aborted = Transaction::begin(site, "aborted").await;
         let first = Transaction::begin(site, "first").await;
         aborted.write(site).await;
         let second = Transaction::begin(site, "second").await;
         aborted.end(site, false).await;
         site.await_local_start(1).await;
-        reassign(&site.cluster, &[2]).await;
+        reassign(&site.cluster, &[NodeId(2)]).await;
         await_reassignment(&site.cluster).await;
         first.end(site, true).await;
         site.await_local_start(3).await;
@@ -253,7 +254,7 @@ fn merged_extent_lists_the_aborted_transactions_of_its_sources() {
         site.tier.block_bytes = 8 << 10;
     };
     scenario_with(ONE_NODE, prepare, async |site| {
-        site.create(&[1]).await;
+        site.create(ONE_NODE).await;
         let spanning = Transaction::begin(site, "spanning").await;
         let blocking = end_outside_the_bucket(site, spanning, false).await;
         blocking.end(site, true).await;
@@ -277,14 +278,14 @@ fn merge_does_not_extend_an_aborted_transaction_to_its_lost_marker() {
         site.tier.block_bytes = 8 << 10;
     };
     scenario_with(&NODES, prepare, async |site| {
-        site.create(&[1, 2]).await;
+        site.create(&NODES[..2]).await;
         let spanning = Transaction::begin(site, "spanning").await;
-        site.cluster.stop(2).await.unwrap();
+        site.cluster.stop(NodeId(2)).await.unwrap();
         let _blocking = Transaction::begin(site, "blocking").await;
         site.produce(10).await;
         spanning.end(site, false).await;
         site.await_local_start(1).await;
-        site.elect_unclean(2).await;
+        site.elect_unclean(NodeId(2)).await;
         site.produce(1).await;
         let first = site.offset(LATEST).await;
         Transaction::begin(site, "spanning")

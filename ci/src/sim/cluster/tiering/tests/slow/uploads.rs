@@ -6,12 +6,13 @@ use crate::sim::cluster::rules::scenario::{create_via, sleep_ms};
 use crate::sim::cluster::tiering::tests::fixture::*;
 use crate::sim::objects::{DELAY_MAX, Fault, Method, Request};
 use millrace_rt as rt;
+use millrace_types::node_id::NodeId;
 use std::time::Duration;
 
 #[test]
 fn upload_survives_each_fault_at_each_write() {
     scenario(ONE_NODE, async |site| {
-        site.create(&[1]).await;
+        site.create(ONE_NODE).await;
         let mut end = 0;
         for fault in [
             Fault::Rejected,
@@ -36,7 +37,7 @@ fn upload_survives_each_fault_at_each_write() {
 #[test]
 fn request_that_never_completes_is_reported_and_retried() {
     scenario(ONE_NODE, async |site| {
-        site.create(&[1]).await;
+        site.create(ONE_NODE).await;
         site.offload(1, 2).await;
         site.store.set_script(|_| Some(Fault::Hung));
         site.produce(2).await;
@@ -51,7 +52,7 @@ fn request_that_never_completes_is_reported_and_retried() {
 #[test]
 fn records_from_before_the_enabling_are_uploaded() {
     scenario(ONE_NODE, async |site| {
-        create_via(1, &[&[1]], 1).await;
+        create_via(NodeId(1), &[&[NodeId(1)]], 1).await;
         site.set(&[("internal.segment.bytes", "4096")]).await;
         site.append(batch(&[millrace_rt::wall_ms(); 4], 100)).await;
         site.produce(6).await;
@@ -75,7 +76,7 @@ fn slow_listing_does_not_take_the_first_upload_for_another_cluster() {
     let ((), log) = with_log(tracing::Level::DEBUG, || {
         scenario_with(&NODES, slow_listings, async |site| {
             // Node 1 claims the bucket and uploads while the others are still listing it.
-            site.create(&[1]).await;
+            site.create(ONE_NODE).await;
             site.offload(1, 1).await;
             rt::sleep(DELAY_MAX).await;
         })
@@ -99,7 +100,7 @@ fn controlled_shutdown_finishes_uploads() {
             sleep_ms(3_000).await;
             let directory = site.directory();
             assert!(site.remote().is_empty());
-            site.cluster.stop(1).await.unwrap();
+            site.cluster.stop(NodeId(1)).await.unwrap();
             assert_eq!(site.tier.ledger().offsets(&directory), uploaded);
         });
     }
@@ -109,7 +110,7 @@ fn controlled_shutdown_finishes_uploads() {
 fn idle_partition_is_uploaded_when_its_local_retention_ends() {
     let prepare = |site: &mut Site| site.tier.interval = Duration::from_secs(600);
     scenario_with(ONE_NODE, prepare, async |site| {
-        site.create(&[1]).await;
+        site.create(ONE_NODE).await;
         site.set(&[
             ("local.retention.bytes", "-2"),
             ("local.retention.ms", "5000"),

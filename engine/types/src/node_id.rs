@@ -4,11 +4,14 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 
 /// A node ID. It is serialized, printed, hashed and ordered as the bare number.
-///
-/// The metadata image and its commands use `i32`, as does the code that computes only on them.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct NodeId(pub i32);
+
+impl NodeId {
+    /// No node, as in Kafka: the leader of a partition that has none.
+    pub const NONE: NodeId = NodeId(-1);
+}
 
 impl fmt::Display for NodeId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
