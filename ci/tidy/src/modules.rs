@@ -17,7 +17,7 @@ const STORAGE: &[Row] = &[
     ("rate_limits", &[]),
     ("journal", &[]),
     ("log", &["data_dirs journal rate_limits requests"]),
-    ("manifest", &["journal"]),
+    ("manifest", &["journal log"]),
     ("checkpoint", &["journal log manifest"]),
     ("log_bounds", &["checkpoint journal"]),
 ];

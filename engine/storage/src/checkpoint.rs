@@ -8,6 +8,7 @@ mod writer;
 use crate::journal::entry::JournalId;
 use crate::log::corruption::{invalid_data, is_corruption};
 use crate::log::pieces::{Pieces, Section};
+use crate::log::seal::{unseal, with_checksum};
 use crate::log::state::{FORMAT, FORMAT_PLAIN, FORMAT_SPILLED};
 use crate::manifest::Manifest;
 use bytes::BufMut;
@@ -30,7 +31,6 @@ const MAGIC: u32 = 0x4b43_4c4d; // "MLCK"
 const FORMAT_PARTS: u32 = FORMAT_SPILLED + 1;
 /// More than the memory of a shard, which has held the state of its checkpoint.
 pub const BYTES_MAX: u64 = 1 << 40;
-const CORRUPT: &str = "checksum does not match: the file is corrupt";
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Checkpoint {
@@ -174,12 +174,6 @@ impl Checkpoint {
     }
 }
 
-pub(crate) fn with_checksum(mut body: Vec<u8>) -> Vec<u8> {
-    let crc = crc32fast::hash(&body);
-    body.put_u32_le(crc);
-    body
-}
-
 /// The file of an entire checkpoint.
 fn seal(pieces: &Pieces) -> Vec<u8> {
     with_checksum(pieces.to_vec())
@@ -192,12 +186,6 @@ fn seal_list(list: &PartList) -> Vec<u8> {
     body.put_u32_le(FORMAT_PARTS);
     list.encode(&mut body);
     with_checksum(body)
-}
-
-pub(crate) fn unseal(bytes: &[u8]) -> Result<&[u8], &'static str> {
-    let (body, crc) = bytes.split_last_chunk::<4>().ok_or(CORRUPT)?;
-    let is_intact = crc32fast::hash(body) == u32::from_le_bytes(*crc);
-    is_intact.then_some(body).ok_or(CORRUPT)
 }
 
 /// `None` if the file has another format.

@@ -2,7 +2,7 @@
 //!
 //! The checkpoint file then only lists the ranges of parts whose concatenation is the checkpoint.
 
-use super::CORRUPT;
+use crate::log::seal::CORRUPT;
 use millrace_base::unreadable::read_file;
 use millrace_records::build::zigzag;
 use millrace_records::framing;

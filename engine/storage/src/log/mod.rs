@@ -53,6 +53,7 @@ pub mod repair_markers;
 pub mod reset;
 pub mod restore;
 pub(crate) mod retention;
+pub(crate) mod seal;
 pub mod segment;
 pub mod segments;
 pub mod state;

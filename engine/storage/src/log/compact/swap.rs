@@ -3,9 +3,9 @@
 //! The old segments are valid until the swap file is durable, and the new one from then on. After a crash, the next startup finishes the
 //! swap. The file is deleted once a checkpoint lists the new segment.
 
-use crate::checkpoint::{unseal, with_checksum};
 use crate::log::corruption::invalid_data;
 use crate::log::index::segment_stem;
+use crate::log::seal::{unseal, with_checksum};
 use crate::log::segment::{SEGMENT_EXTENSIONS, UnsavedChecksums, remove_files};
 use crate::log::state::{PartitionState, SegmentState};
 use bytes::BufMut;
