@@ -1,6 +1,6 @@
 //! Tests of the simulation itself, with few enough seeds for a debug build.
 //!
-//! `ci/sim` runs many seeds, and `ci/sim --injected-bugs` shows that the invariants detect bugs.
+//! `ci/sim` runs many seeds, and `ci/sim --plants` shows that the invariants detect bugs.
 
 use millrace_ci::sim::cluster::simulation;
 use millrace_ci::sim::disks::{self, DiskCounts};

@@ -57,7 +57,7 @@ pub struct Options {
     #[arg(long, value_name = "SEED", conflicts_with_all = ["seeds", "plants"])]
     pub replay: Option<u64>,
     /// Require that each injected bug of this kind of run is detected, by its known seed or else within --seeds runs
-    #[arg(id = "plants", long = "plants", visible_alias = "injected-bugs")]
+    #[arg(id = "plants", long = "plants")]
     pub injected_bugs: bool,
     /// Replay the known seeds in ci/injected-bugs.txt: each run must fail with its bug and pass without it
     #[arg(long, conflicts_with_all = ["plants", "renew_seeds", "cluster", "disks", "replay", "seeds", "from", "seconds_max"])]
@@ -66,7 +66,7 @@ pub struct Options {
     #[arg(long, conflicts_with_all = ["plants", "cluster", "disks", "replay", "seconds_max"])]
     pub renew_seeds: bool,
     /// Inject this bug (see ci/injected-bugs.txt); with --plants, --known-seeds or --renew-seeds, try only this one
-    #[arg(long = "plant", visible_alias = "inject", value_name = "NAME")]
+    #[arg(long = "plant", value_name = "NAME")]
     pub bug: Option<String>,
     /// Processes at once [default: one for each core]
     #[arg(long, value_name = "N")]
@@ -103,17 +103,6 @@ impl Options {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn bug_flags_have_aliases() {
-        let parse = |words: &str| {
-            let options = Options::try_parse_from(words.split(' ')).unwrap();
-            (options.injected_bugs, options.bug)
-        };
-        let expected = (true, Some("Bug".to_string()));
-        assert_eq!(parse("ci/sim --plants --plant Bug"), expected);
-        assert_eq!(parse("ci/sim --injected-bugs --inject Bug"), expected);
-    }
 
     #[test]
     fn time_limit_applies_only_after_the_minimum_number_of_runs() {
