@@ -22,9 +22,12 @@ pub(crate) fn malformed(line: usize, encoding: &'static Encoding) -> String {
     format!("line {line} has a character that is not {encoding}: save the file as UTF-8")
 }
 
-/// Strips the UTF-8 byte order mark that some editors add.
-pub fn strip_bom(text: &[u8]) -> &[u8] {
-    text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text)
+/// Strips the UTF-8 byte order mark that some editors add. Concatenated files may start with several.
+pub fn strip_bom(mut text: &[u8]) -> &[u8] {
+    while let Some(rest) = text.strip_prefix("\u{feff}".as_bytes()) {
+        text = rest;
+    }
+    text
 }
 
 /// Removes the whitespace between the tokens of valid JSON.

@@ -2,6 +2,7 @@
 //!
 //! Lines end with LF or CRLF. They end with CR alone only if the beginning of the input has no LF, so that a CR inside a value stays there.
 
+use millrace_plumbing::text::strip_bom;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Cursor, Read};
 use std::os::fd::AsFd;
@@ -37,7 +38,7 @@ pub fn split(
     let ending = if is_cr { b'\r' } else { b'\n' };
     let mut input = BufReader::with_capacity(BUFFER_BYTES, Cursor::new(head).chain(input));
     let mut lines = std::iter::from_fn(move || read_line(&mut input, ending).transpose()).fuse();
-    let first = lines.next().map(|line| line.and_then(strip_bom));
+    let first = lines.next().map(|line| line.and_then(first_line));
     Ok(first.into_iter().chain(lines))
 }
 
@@ -46,11 +47,8 @@ fn unreadable(error: io::Error) -> String {
 }
 
 /// Removes a leading byte order mark, which is not part of the first key or value.
-fn strip_bom(mut first: Vec<u8>) -> Result<Vec<u8>, String> {
-    const UTF8: &[u8] = b"\xef\xbb\xbf";
-    if first.starts_with(UTF8) {
-        first.drain(..UTF8.len());
-    }
+fn first_line(line: Vec<u8>) -> Result<Vec<u8>, String> {
+    let first = strip_bom(&line).to_vec();
     let utf16 = first.starts_with(b"\xff\xfe") || first.starts_with(b"\xfe\xff");
     if utf16 && first.contains(&0) {
         return Err(
@@ -126,8 +124,8 @@ mod tests {
     #[test]
     fn a_byte_order_mark_is_no_part_of_the_first_line() {
         assert_eq!(lines("\u{feff}ann:1\n\u{feff}x"), ["ann:1", "\u{feff}x"]);
-        assert_eq!(strip_bom(b"\xff\xfe".to_vec()).unwrap(), b"\xff\xfe");
-        let error = strip_bom(b"\xff\xfea\0:\0".to_vec()).unwrap_err();
+        assert_eq!(first_line(b"\xff\xfe".to_vec()).unwrap(), b"\xff\xfe");
+        let error = first_line(b"\xff\xfea\0:\0".to_vec()).unwrap_err();
         assert!(error.contains("UTF-16"));
     }
 }

@@ -304,7 +304,7 @@ pub fn json_values(body: &Bytes) -> ApiResult<Vec<Entry>> {
 /// Like [`json_values`], but rejects a value that has a fault, and continues after it.
 pub fn valid_json_values(body: &Bytes, rejections: &mut Rejections) -> ApiResult<Vec<Entry>> {
     check_encoding(body)?;
-    let (mut cursor, mut entries) = (Cursor::new(without_bom(body)), Vec::new());
+    let (mut cursor, mut entries) = (Cursor::new(strip_bom(body)), Vec::new());
     let mut take = |value: &[u8]| {
         let index = entries.len() + rejections.count();
         match fault(value) {
@@ -332,13 +332,6 @@ pub fn valid_json_values(body: &Bytes, rejections: &mut Rejections) -> ApiResult
     Ok(entries)
 }
 
-pub fn without_bom(mut text: &[u8]) -> &[u8] {
-    while let Some(rest) = text.strip_prefix("\u{feff}".as_bytes()) {
-        text = rest;
-    }
-    text
-}
-
 /// Each line is a value, or with `has_envelopes` an entire record. Empty lines are skipped.
 pub fn lines(
     body: &Bytes,
@@ -349,7 +342,7 @@ pub fn lines(
     let line_end = if body.contains(&b'\n') { b'\n' } else { b'\r' };
     let mut entries = Vec::new();
     for (place, line) in (1..).zip(body.split(|byte| *byte == line_end)) {
-        let line = without_bom(line).trim_ascii();
+        let line = strip_bom(line).trim_ascii();
         if line.is_empty() {
             continue;
         }

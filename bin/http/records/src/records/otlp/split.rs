@@ -3,10 +3,11 @@
 //! An item (a log record, a span or a data point) is rejected if no part can hold it.
 
 use crate::budget::BODY_BYTES_MAX;
-use crate::records::input::{RECORDS_MAX, too_many, without_bom};
+use crate::records::input::{RECORDS_MAX, too_many};
 use crate::records::json_split::{Cursor, fault};
 use crate::records::rejections::Rejections;
 use millrace_http_server::error::{ApiError, ApiResult, json_text};
+use millrace_plumbing::text::strip_bom;
 use prost_reflect::prost::encoding::{
     DecodeContext, WireType, decode_key, decode_varint, encode_key, encode_varint, skip_field,
 };
@@ -150,7 +151,7 @@ impl Splitter<'_> {
         levels: &[Level],
         bytes_max: usize,
     ) -> ApiResult<Vec<Vec<u8>>> {
-        let body = without_bom(body);
+        let body = strip_bom(body);
         let request = self.take_apart(body, levels[0])?;
         match (request.children.is_empty(), request.shared.is_empty()) {
             (true, true) => Ok(Vec::new()),
