@@ -6,10 +6,10 @@
 use bytes::Bytes;
 use millrace_engine::api::{Broker, EngineConfig, Mailboxes};
 use millrace_net::{Listeners, NetConfig, NetShared, serve};
+use millrace_records::Compression;
 use millrace_rt::sim::{Sim, SimConfig};
 use millrace_rt::{self as rt, Class, Listener, TcpStream};
 use millrace_wire::batch::BatchBuilder;
-use millrace_wire::compress::Compression;
 use millrace_wire::create_topics::{CreatableTopic, CreateTopicsRequest};
 use millrace_wire::produce::{
     PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData,

@@ -6,13 +6,14 @@
 use crate::config::ListenerConfig;
 use crate::static_users::StaticUsers;
 use millrace_meta::Image;
-use millrace_meta::access::{ANONYMOUS, ScramHash, Secret};
+use millrace_meta::access::ANONYMOUS;
 use millrace_rt::{self as rt, Mono};
 use millrace_security::kerberos::{self, Acceptor, KerberosError, ServerStep};
 use millrace_security::mechanism::Mechanism;
 use millrace_security::oauth::OAuthError;
 use millrace_security::oauth::message::{ERROR_ACK, INVALID_TOKEN};
 use millrace_security::scram::{self, Claim, ServerExchange};
+use millrace_types::credentials::{ScramHash, Secret};
 use millrace_wire::{ApiKey, ErrorCode};
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;

@@ -12,7 +12,7 @@ use millrace_common::command::bootstrap::{Bootstrap, to_failure};
 use millrace_common::command::output::Output;
 use millrace_common::failure::{Failure, each};
 use millrace_common::user_deletion;
-use millrace_meta::access::ScramHash;
+use millrace_types::credentials::ScramHash;
 use millrace_wire::ErrorCode;
 use millrace_wire::describe_acls::DescribeAclsRequest;
 use serde_json::json;

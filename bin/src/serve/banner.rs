@@ -9,12 +9,12 @@ use millrace_common::units::CpuList;
 use millrace_common::user_input::visible_path;
 use millrace_common::version;
 use millrace_http_admin as admin;
-use millrace_meta::access::ScramHash;
 use millrace_net::CoreIds;
 use millrace_plumbing::byte_size::ByteSize;
 use millrace_plumbing::host_port::HostPort;
 use millrace_security::mechanism::Mechanism;
 use millrace_security::tls::ClientAuth;
+use millrace_types::credentials::ScramHash;
 use std::io::Write;
 use std::net::IpAddr;
 

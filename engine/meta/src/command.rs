@@ -4,8 +4,7 @@
 
 use super::access::change::AccessChange;
 use super::access::quotas::Limits;
-use super::access::users::Keys;
-use super::access::{Acl, Quota, QuotaEntity, ScramHash};
+use super::access::{Acl, Quota, QuotaEntity};
 use super::config::{ConfigEdit, Overrides};
 use super::feature_level::FeatureLevel;
 use super::image::{PeerInfo, QuorumMember, Topic};
@@ -16,6 +15,7 @@ use super::reassignment::{Completion, ReassignmentRequest};
 use super::tiers::TierChange;
 use super::upgrade::MemberIncarnation;
 use millrace_base::id_text;
+use millrace_types::credentials::{Keys, ScramHash};
 use millrace_types::node_id::NodeId;
 use millrace_types::{LeaderEpoch, TopicId};
 use serde::{Deserialize, Serialize};

@@ -1,6 +1,5 @@
 //! The metadata image: an immutable view of the cluster's metadata at one log index, shared by all shards of a node.
 
-use super::access::users::Users;
 use super::access::{ANONYMOUS, Acls, Operation, Quotas, Requester, Resource};
 use super::apply_error::ApplyError;
 use super::automatic_replication;
@@ -20,6 +19,7 @@ use super::replica_history::ReplicaHistory;
 use super::schema_ids::ReservedSchemaIds;
 use super::summary::PartitionSummary;
 use super::tiers::{self, Tiers};
+use millrace_types::credentials::Users;
 use millrace_types::node_id::NodeId;
 use millrace_types::{LeaderEpoch, PartitionId, TopicId};
 use serde::{Deserialize, Serialize};

@@ -4,7 +4,7 @@
 //! each node derives them from its own static settings.
 
 use super::access::quotas::{self, Limits};
-use super::access::users::{self, Users};
+use super::access::users;
 use super::access::{Acl, Acls, QuotaEntity};
 use super::config::{ConfigEdit, ConfigError, Overrides};
 use super::deleted_topics::DeletedTopics;
@@ -19,6 +19,7 @@ use super::schema_ids::ReservedSchemaIds;
 use super::tiers::Tiers;
 use super::{limits, machine};
 use millrace_base::id_text;
+use millrace_types::credentials::Users;
 use millrace_types::node_id::NodeId;
 use millrace_types::{LeaderEpoch, PartitionId, TopicId};
 use serde::{Deserialize, Serialize};

@@ -5,11 +5,11 @@
 use crate::peers::access::NodeAccess;
 use crate::peers::hello::Hello;
 use crate::shard::Shard;
+use millrace_meta::access::ANONYMOUS;
 use millrace_meta::access::change::{AccessChange, full_access, takes_administrator};
-use millrace_meta::access::users::Keys;
-use millrace_meta::access::{ANONYMOUS, ScramHash};
 use millrace_meta::{ApplyError, Command, FeatureLevel, Image, MetaError};
 use millrace_rt as rt;
+use millrace_types::credentials::{Keys, ScramHash};
 use millrace_types::node_id::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;

@@ -9,9 +9,9 @@ use super::producer::{Producer, ProducerOptions};
 use crate::dial::Access;
 use bytes::{Bytes, BytesMut};
 use millrace_plumbing::host_port::HostPort;
+use millrace_records::Compression;
 use millrace_wire::api_versions::{ApiVersion, ApiVersionsRequest, ApiVersionsResponse};
 use millrace_wire::batch::{Batch, BatchBuilder};
-use millrace_wire::compress::Compression;
 use millrace_wire::describe_configs::DescribeConfigsRequest;
 use millrace_wire::fetch::{
     AbortedTransaction, FetchRequest, FetchResponse, FetchableTopicResponse, PartitionData,

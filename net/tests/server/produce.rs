@@ -3,13 +3,12 @@
 use crate::support::*;
 use bytes::Bytes;
 use millrace_net::NetConfig;
-use millrace_records::{BatchHeader, crc32c};
+use millrace_records::{BatchHeader, Compression, crc32c};
 use millrace_rt as rt;
 use millrace_rt::sim::Sim;
 use millrace_storage::requests::{Acks, AppendItem};
 use millrace_types::PartitionId;
 use millrace_wire::batch::{Batch, BatchBuilder};
-use millrace_wire::compress::Compression;
 use millrace_wire::create_partitions::{CreatePartitionsRequest, CreatePartitionsTopic};
 use millrace_wire::create_topics::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
 use millrace_wire::init_producer_id::InitProducerIdRequest;

@@ -2,12 +2,11 @@
 
 use crate::support::*;
 use millrace_meta::Command;
-use millrace_meta::access::ScramHash;
-use millrace_meta::access::users::Keys;
 use millrace_net::{ListenerConfig, NetConfig};
 use millrace_rt as rt;
 use millrace_security::mechanism::Mechanism;
 use millrace_security::scram::{ClientExchange, new_keys};
+use millrace_types::credentials::{Keys, ScramHash};
 use millrace_wire::Hidden;
 use millrace_wire::metadata::MetadataRequest;
 use millrace_wire::sasl_authenticate::{SaslAuthenticateRequest, SaslAuthenticateResponse};

@@ -8,10 +8,11 @@ use millrace_types::limits::BATCH_HEADER_BYTES;
 use millrace_types::{LeaderEpoch, Offset, ProducerEpoch};
 use thiserror::Error;
 
-use super::compress::{CompressError, Compression, compress, decompress};
+use super::compress::{CompressError, compress, decompress};
 use super::error::WireError;
 use super::primitives::{Reader, Writer};
 use super::record::Record;
+use millrace_records::Compression;
 
 /// Bytes before the first record.
 pub const HEADER_BYTES: usize = BATCH_HEADER_BYTES;

@@ -5,7 +5,7 @@ use millrace_records::deflate;
 use millrace_records::inflate::inflate;
 use thiserror::Error;
 
-pub use millrace_records::Compression;
+use millrace_records::Compression;
 
 /// Why bytes could not be compressed or decompressed.
 #[derive(Debug, Error)]

@@ -15,7 +15,7 @@ use crate::template::BatchShape;
 use crate::units::{parse_bytes, parse_size};
 use clap::Args;
 use millrace_client::dial::LoginFlags;
-use millrace_wire::compress::Compression;
+use millrace_records::Compression;
 use std::net::SocketAddr;
 use std::num::NonZeroUsize;
 use std::path::PathBuf;

@@ -9,7 +9,7 @@ pub use plan::{Rates, TopicNames};
 pub use values::{Acks, Rate, Size};
 
 use crate::error::PerfError;
-use millrace_wire::compress::Compression;
+use millrace_records::Compression;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

@@ -4,7 +4,7 @@ use super::{FetchConfig, History, Producers, Rate, Scenario};
 use crate::error::PerfError;
 use crate::run::{Backfill, BatchSize, ConsumerConfig, ProducerConfig, ReadFrom, Workload};
 use crate::template::BatchShape;
-use millrace_wire::compress::Compression;
+use millrace_records::Compression;
 use std::time::Duration;
 
 /// What a producer's batch may hold at the most where only a linger is set: `batch.size` of Kafka's own producer.

@@ -19,8 +19,8 @@ use millrace_common::command::output::Output;
 use millrace_common::failure::Failure;
 use millrace_common::position::{self, Logs, Position, TopicRange};
 use millrace_meta::config::RETENTION_SETTINGS;
+use millrace_records::Compression;
 use millrace_wire::ErrorCode;
-use millrace_wire::compress::Compression;
 use serde_json::json;
 
 #[derive(clap::Args)]

@@ -3,8 +3,8 @@
 use super::{CorpusFile, corpus_file};
 use crate::fuzz::batch::{DECOMPRESSED_BYTES_MAX, sealed};
 use bytes::Bytes;
+use millrace_records::Compression;
 use millrace_wire::batch::BatchBuilder;
-use millrace_wire::compress::Compression;
 use millrace_wire::record::{Header, Record};
 
 /// More than the target may hold at once.

@@ -6,11 +6,11 @@ use super::{CorpusFile, batches, corpus_file};
 use crate::fuzz::{index, segment};
 use millrace_engine::api::{Broker, EngineConfig, Mailboxes, SmallParts};
 use millrace_meta::{Command, Overrides};
+use millrace_records::Compression;
 use millrace_rt::sim::{Sim, SimConfig};
 use millrace_storage::requests::{Acks, AppendItem};
 use millrace_types::limits::BLOCK_BYTES;
 use millrace_types::{PartitionId, TopicId};
-use millrace_wire::compress::Compression;
 use std::path::{Path, PathBuf};
 
 const TOPICS: [(TopicId, &str, i32); 2] = [

@@ -8,11 +8,11 @@ use super::super::run_plan::{ProducerWork, SendMode};
 use super::super::wire::{Conn, ConnectionLost};
 use super::{ClientContext, RequestStamp, code};
 use bytes::Bytes;
+use millrace_records::Compression;
 use millrace_rt as rt;
 use millrace_wire::Str;
 use millrace_wire::api_versions::ApiVersionsRequest;
 use millrace_wire::batch::BatchBuilder;
-use millrace_wire::compress::Compression;
 use millrace_wire::init_producer_id::InitProducerIdRequest;
 use millrace_wire::produce::{
     PartitionProduceData, PartitionProduceResponse, ProduceRequest, TopicProduceData,

@@ -7,11 +7,11 @@ use super::nodes::{Cluster, NODES, SMALL_JOURNAL, machine};
 use bytes::Bytes;
 use millrace_engine::api::{OverheadKind, ShardMetrics};
 use millrace_meta::{Command, ConfigEdit};
+use millrace_records::Compression;
 use millrace_rt as rt;
 use millrace_rt::sim::{CrashPolicy, Sim, SimConfig};
 use millrace_types::node_id::NodeId;
 use millrace_wire::batch::BatchBuilder;
-use millrace_wire::compress::Compression;
 use millrace_wire::record::Record;
 use std::time::Duration;
 

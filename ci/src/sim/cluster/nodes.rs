@@ -30,7 +30,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub use millrace_engine::api::PEER_PORT;
+use millrace_engine::api::PEER_PORT;
 
 /// The nodes of the usual cluster.
 pub const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];

@@ -9,10 +9,11 @@ use crate::sim::clients::code;
 use crate::sim::invariants::acl_deletion;
 use crate::sim::wire::{Conn, ConnectionLost};
 use bytes::Bytes;
+use millrace_meta::access::Acl;
 use millrace_meta::access::codes::{operation_code, pattern_code, permission_code, resource_code};
-use millrace_meta::access::{Acl, Secret};
 use millrace_rt as rt;
 use millrace_security::scram::{ITERATIONS_MIN, keys_of};
+use millrace_types::credentials::Secret;
 use millrace_wire::alter_user_scram_credentials::{
     AlterUserScramCredentialsRequest, ScramCredentialDeletion, ScramCredentialUpsertion,
 };

@@ -4,7 +4,8 @@
 
 use super::TOPICS;
 use super::node_states::{self, RequestStart};
-use millrace_meta::access::{Acl, Operation, Pattern, Resource, Secret};
+use millrace_meta::access::{Acl, Operation, Pattern, Resource};
+use millrace_types::credentials::Secret;
 use std::collections::BTreeMap;
 
 /// A user's SCRAM credentials.

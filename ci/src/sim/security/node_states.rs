@@ -4,8 +4,8 @@
 
 use super::{HASH, UserCredentials};
 use millrace_engine::api::Broker;
-use millrace_meta::access::users::Users;
 use millrace_meta::access::{Acl, Acls, Operation, Pattern, Resource};
+use millrace_types::credentials::Users;
 use millrace_types::node_id::NodeId;
 use std::cell::RefCell;
 use std::collections::BTreeMap;

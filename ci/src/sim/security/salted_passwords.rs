@@ -1,7 +1,7 @@
 //! A run's cache of SCRAM's salted passwords. Deriving one for every login would take a large share of the run's CPU time.
 
-use millrace_meta::access::ScramHash;
 use millrace_security::scram::salt_password;
+use millrace_types::credentials::ScramHash;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 

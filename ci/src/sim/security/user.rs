@@ -9,12 +9,11 @@ use crate::sim::invariants::{authentication, read_authorization, write_authoriza
 use crate::sim::wire::{Conn, ConnectionLost};
 use bytes::Bytes;
 use millrace_meta::access::Operation;
-use millrace_records::BatchHeader;
+use millrace_records::{BatchHeader, Compression};
 use millrace_rt as rt;
 use millrace_security::scram::ClientExchange;
 use millrace_types::node_id::NodeId;
 use millrace_wire::batch::BatchBuilder;
-use millrace_wire::compress::Compression;
 use millrace_wire::fetch::{FetchPartition, FetchRequest, FetchResponse, FetchTopic};
 use millrace_wire::list_offsets::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic, timestamp,

@@ -1,11 +1,12 @@
 //! The changes to access control that feature level 7 adds: administrators, listed users and the requirement of inter-node certificates.
 
 use super::acls::{ANY, CLUSTER_NAME};
-use super::users::{self, Keys};
+use super::users;
 use super::{Acl, Operation, Pattern, Resource};
 use crate::apply_error::ApplyError;
 use crate::command::Outcome;
 use crate::{FeatureLevel, Image, machine};
+use millrace_types::credentials::Keys;
 use millrace_types::node_id::NodeId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -118,8 +119,9 @@ pub(crate) fn apply(image: &mut Image, change: &AccessChange) -> Result<Outcome,
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::access::{ANONYMOUS, Requester, ScramHash, ScramKeys, Secret};
+    use crate::access::{ANONYMOUS, Requester};
     use crate::{Command, snapshot};
+    use millrace_types::credentials::{ScramHash, ScramKeys, Secret};
 
     fn image(level: FeatureLevel) -> Image {
         let mut image =

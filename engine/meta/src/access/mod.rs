@@ -13,6 +13,4 @@ pub const ANONYMOUS: &str = "User:ANONYMOUS";
 
 pub use acls::{Acl, Acls, Operation, Pattern, Requester, Resource};
 pub use hosts::Hosts;
-pub use millrace_types::credentials::Secret;
 pub use quotas::{Quota, QuotaEntity, Quotas};
-pub use users::{ScramHash, ScramKeys, User};

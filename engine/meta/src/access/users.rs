@@ -1,11 +1,9 @@
 //! Changes to users and their SCRAM credentials. Every user has at least one credential, and passwords are never stored.
 
-use super::Secret;
 use crate::apply_error::ApplyError;
 use crate::limits;
+use millrace_types::credentials::{Keys, ScramHash, ScramKeys, Secret, User, Users};
 use std::sync::Arc;
-
-pub use millrace_types::credentials::{Keys, ScramHash, ScramKeys, User, Users};
 
 /// Adds, replaces and removes credentials. Removing the last one deletes the user.
 pub(crate) fn change(

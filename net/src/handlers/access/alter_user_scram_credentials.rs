@@ -6,9 +6,8 @@ use crate::handlers::common::rejection::{Rejection, error_fields};
 use crate::handlers::common::response::impl_has_error;
 use crate::service::Service;
 use millrace_meta::Image;
-use millrace_meta::access::ScramHash;
-use millrace_meta::access::users::Keys;
 use millrace_security::scram::{ITERATIONS_MAX, ITERATIONS_MIN, keys_of};
+use millrace_types::credentials::{Keys, ScramHash};
 use millrace_wire::alter_user_scram_credentials::{
     AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse,
     AlterUserScramCredentialsResult, ScramCredentialDeletion, ScramCredentialUpsertion,

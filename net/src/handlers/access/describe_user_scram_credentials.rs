@@ -4,7 +4,7 @@ use super::scram_codes::mechanism;
 use crate::handlers::common::items::{deduplicate, occurrences};
 use crate::handlers::common::response::impl_has_error;
 use crate::service::Service;
-use millrace_meta::access::User;
+use millrace_types::credentials::User;
 use millrace_wire::describe_user_scram_credentials::{
     CredentialInfo, DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse,
     DescribeUserScramCredentialsResult, UserName,

@@ -1,6 +1,6 @@
 //! Maps SCRAM hash functions to Kafka's mechanism codes and back.
 
-use millrace_meta::access::ScramHash;
+use millrace_types::credentials::ScramHash;
 
 pub(super) fn mechanism(hash: ScramHash) -> i8 {
     match hash {

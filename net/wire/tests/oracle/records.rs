@@ -5,8 +5,9 @@ use kafka_protocol::records::{
     Compression as OracleCompression, Record as OracleRecord, RecordBatchDecoder,
     RecordBatchEncoder, RecordEncodeOptions, TimestampType,
 };
+use millrace_records::Compression;
 use millrace_wire::batch::{Batch, BatchBuilder, BatchError, ControlKind, HEADER_BYTES};
-use millrace_wire::compress::{CompressError, Compression, compress, decompress};
+use millrace_wire::compress::{CompressError, compress, decompress};
 use millrace_wire::record::{Header, Record};
 
 use crate::support::{Generate, Rng};

@@ -5,11 +5,10 @@ use crate::sim::cluster::client::Client;
 use crate::sim::cluster::nodes::CONVERGENCE_TIMEOUT;
 use crate::sim::invariants::{Check, Violation, liveness};
 use bytes::Bytes;
-use millrace_records::BatchHeader;
 use millrace_records::reader::Records;
+use millrace_records::{BatchHeader, Compression};
 use millrace_rt as rt;
 use millrace_wire::batch::BatchBuilder;
-use millrace_wire::compress::Compression;
 use millrace_wire::delete_records::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
 };

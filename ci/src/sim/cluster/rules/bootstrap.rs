@@ -1,8 +1,8 @@
 //! Scenarios for bootstrapping a cluster and for the size of its metadata quorum.
 
 use super::scenario::*;
-use crate::sim::cluster::nodes::{PEER_PORT, address, machine};
-use millrace_engine::api::{Broker, ClusterConfig, EngineConfig, Mailboxes, OnFatal};
+use crate::sim::cluster::nodes::{address, machine};
+use millrace_engine::api::{Broker, ClusterConfig, EngineConfig, Mailboxes, OnFatal, PEER_PORT};
 use millrace_rt as rt;
 use millrace_rt::sim::CrashPolicy;
 use millrace_types::node_id::NodeId;

@@ -9,11 +9,11 @@ use crate::sim::wire::Conn;
 use bytes::Bytes;
 use millrace_base::injected_bug::InjectedBug;
 use millrace_meta::PartitionMeta;
+use millrace_records::Compression;
 use millrace_rt::sim::{CrashPolicy, MachineId, Sim, SimConfig};
 use millrace_rt::{self as rt, Class, Joined};
 use millrace_types::node_id::NodeId;
 use millrace_wire::batch::BatchBuilder;
-use millrace_wire::compress::Compression;
 use millrace_wire::create_topics::{
     CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
 };

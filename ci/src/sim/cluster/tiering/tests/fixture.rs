@@ -7,13 +7,13 @@ use crate::sim::cluster::tiering::requests::{self, EARLIEST, EARLIEST_LOCAL, LAT
 use crate::sim::cluster::tiering::{Tier, bucket, checks};
 use crate::sim::objects::SimStore;
 use bytes::Bytes;
+use millrace_records::Compression;
 use millrace_rt::sim::{CrashPolicy, Sim, SimConfig};
 use millrace_rt::{self as rt, Joined};
 use millrace_tier::Depth;
 use millrace_tier::status::RestoreReport;
 use millrace_types::node_id::NodeId;
 use millrace_wire::batch::BatchBuilder;
-use millrace_wire::compress::Compression;
 use millrace_wire::delete_records::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
 };
