@@ -334,7 +334,7 @@ def schemas_are_registered_compared_and_used_for_producing(site):
 @case
 def topic_is_resized_and_trimmed_and_its_long_name_hides_nothing(site):
     name = "com.example.billing.invoice-service.v2-KSTREAM-AGGREGATE-STATE-STORE-0000000003-changelog"
-    site.create(name)
+    site.create(name, config={"min.insync.replicas": "1"})
     with site.producer() as producer:
         for number in range(9):
             producer.produce(name, str(number))

@@ -68,7 +68,9 @@ class Feeder:
                 value = value_of(DROPPED if aborts else KEPT, number)
                 send(producer, self.topic, partition_of(key, len(self.kept)), key, value)
             if aborts:
-                patiently(producer.flush, TRY_SECONDS)
+                # librdkafka would purge a batch that the broker may have stored, and reuse its sequence numbers.
+                while patiently(producer.flush, TRY_SECONDS):
+                    pass
                 raise Aborted("for no reason")
             patiently(producer.commit_transaction, TRY_SECONDS)
         except Aborted:
