@@ -10,10 +10,11 @@ from pathlib import Path
 import pytest
 from broker import Millrace
 from cluster import Local
-from paths import LOGS, MILLRACE
+from paths import LOGS
 from ports import free_port
 from rest import Rest
 from s3_server import S3Server
+from step_plugin import default_binary
 from support import Site
 
 
@@ -27,7 +28,7 @@ def logs(request: pytest.FixtureRequest) -> Iterator[None]:
 
 @pytest.fixture(scope="session")
 def binary(request: pytest.FixtureRequest) -> Path:
-    path: Path = request.config.getoption("--binary") or MILLRACE
+    path: Path = request.config.getoption("--binary") or default_binary(request.config)
     if not path.is_file():
         pytest.fail(f"{path} does not exist: build it with `ci/test --only build`, or pass --binary=PATH")
     return path

@@ -156,6 +156,7 @@ def as_json(output):
     return [json.loads(line) for line in output.splitlines()]
 
 
+@pytest.mark.night
 def test_counts_stay_exact_while_instances_and_coordinators_are_killed(secured, app, tmp_path):
     site = secured
 
@@ -245,6 +246,7 @@ def test_application_moves_from_kafka_by_adoption(app, binary, millrace, tmp_pat
     app.check_counts(node.bootstrap)
 
 
+@pytest.mark.night
 def test_application_moves_by_mirroring_and_between_protocols(app, binary):
     with new_site("streams-source", binary, 1, 1) as source, new_site("streams-target", binary, 1, 2) as target:
         source.start_all()

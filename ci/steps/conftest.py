@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 import shell
-from paths import LOGS, MILLRACE, MILLRACE_DIST, MILLRACE_RELEASE, ROOT, VENV_PYTHON, harness_file
-from step_plugin import step_of
+from paths import LOGS, MILLRACE_DIST, MILLRACE_RELEASE, ROOT, VENV_PYTHON, harness_file
+from step_plugin import default_binary, step_of
 from steps import Build, Step
 from tally import Tally
 
@@ -37,7 +37,7 @@ def seed(pytestconfig: pytest.Config) -> list[str]:
 @pytest.fixture
 def binary(pytestconfig: pytest.Config, step: Step) -> Path:
     """The broker that the step declares as its build, unless the command line names another."""
-    built = next((path for build, path in OPTIMIZED_BROKERS.items() if build in step.builds), MILLRACE)
+    built = next((path for build, path in OPTIMIZED_BROKERS.items() if build in step.builds), default_binary(pytestconfig))
     return Path(pytestconfig.option.binary or built)
 
 

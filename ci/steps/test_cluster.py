@@ -44,7 +44,7 @@ def test_lagging_follower(program):
     program("leader_changes.py", "--slow-link")
 
 
-@step(Gate.FULL, 1200, Build.DEV)
+@step(Gate.NIGHT, 1200, Build.DEV)
 def test_node_operations(program):
     """nodes join, leave and restart under librdkafka, Java and franz-go; follower fetching; quorum recovery (needs java, mvn, go)"""
     install.java()
@@ -98,7 +98,7 @@ def test_fitness(program):
     program("fitness.py")
 
 
-@step(Gate.FULL, 600, Build.DEV)
+@step(Gate.NIGHT, 600, Build.DEV)
 def test_network(program, seed):
     """three brokers on hosts of their own while links, a disk and brokers fail (needs root, loop devices, java, mvn)"""
     need_hosts_with_disks()

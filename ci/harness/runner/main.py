@@ -19,8 +19,8 @@ from steps import Build, Gate, Step
 from tally import Tally
 
 # More than the cores: one lane has the CPU-bound steps, and the others mostly wait for clients and timeouts.
+# With seven, the steps of `--full` starve each other on two cores until Kafka's brokers and tests time out.
 LANES = 5
-LANES_FULL = 7
 CARGO_ARGUMENTS = {
     Build.TESTS: "test --locked --no-run",
     # Cargo builds a package's binary along with its tests. `cargo build` would select other features, and share few artifacts.
@@ -34,7 +34,7 @@ CARGO_ARGUMENTS = {
 
 def parse(names: list[str]) -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="ci/test", description=__doc__)
-    parser.add_argument("--full", action="store_true", help="run every step except those of ci/night, with the slow tests and more seeds")
+    parser.add_argument("--full", action="store_true", help="run every step except those of ci/night, with slow tests, more seeds and an optimized broker")
     parser.add_argument("--only", action="append", default=[], metavar="NAME", choices=names, help="run this step (repeatable)")
     parser.add_argument("--parallel", action="store_true", help="run the steps of --only in parallel lanes, as --full does")
     parser.add_argument("--peers", action="append_const", dest="only", const="peers-all", help="run all tests of other projects' packages")
@@ -63,6 +63,8 @@ def builds_for(selected: list[Step], arguments: argparse.Namespace) -> list[Buil
     # Some slow end-to-end tests start the previous release.
     if arguments.full and steps.STEPS["e2e"] in selected:
         builds.add(Build.OLD_RELEASE)
+    if arguments.full and Build.DEV in builds:
+        builds = builds - {Build.DEV} | {Build.RELEASE}
     if arguments.binary or arguments.broker == "kafka":
         builds -= {Build.DEV, Build.RELEASE, Build.DIST}
     if Build.TESTS in builds:
@@ -99,7 +101,7 @@ def run_pytest(selected: list[Step], arguments: argparse.Namespace, report: Repo
     if arguments.only and not arguments.parallel:
         options.append("--numprocesses=1")
     else:
-        options += [f"--numprocesses={LANES_FULL if arguments.full else LANES}", "--dist=loadgroup", "--no-loadscope-reorder"]
+        options += [f"--numprocesses={LANES}", "--dist=loadgroup", "--no-loadscope-reorder"]
     code = pytest.main([*options, *dict.fromkeys(test for step in selected for test in step.tests)], [report])
     if code != pytest.ExitCode.OK and not (code == pytest.ExitCode.TESTS_FAILED and report.total.failures):
         report.fail("pytest", f"exit code {code}")

@@ -12,6 +12,7 @@ from types import FrameType
 import install
 import pytest
 import termination
+from paths import MILLRACE, MILLRACE_RELEASE
 from report import cpu_seconds
 from steps import NIGHTLY_END_TO_END, STEPS, Step
 from tally import Tally
@@ -24,6 +25,11 @@ def step_of(item: pytest.Item) -> Step:
     marker = item.get_closest_marker("step")
     assert marker, f"{item.nodeid} belongs to no step"
     return STEPS[marker.kwargs["name"]]
+
+
+def default_binary(config: pytest.Config) -> Path:
+    """`--full` fits into its hour only with an optimized broker."""
+    return MILLRACE_RELEASE if config.option.full else MILLRACE
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
