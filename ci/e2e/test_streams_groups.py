@@ -16,7 +16,7 @@ from ports import free_port
 from rest import TIMEOUT_SECONDS
 from support import Http, Site
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.night, pytest.mark.timeout(900)]
 
 PARTITIONS = 4
 WORDS = [f"word{number}" for number in range(12)]
@@ -156,7 +156,6 @@ def as_json(output):
     return [json.loads(line) for line in output.splitlines()]
 
 
-@pytest.mark.night
 def test_counts_stay_exact_while_instances_and_coordinators_are_killed(secured, app, tmp_path):
     site = secured
 
@@ -246,7 +245,6 @@ def test_application_moves_from_kafka_by_adoption(app, binary, millrace, tmp_pat
     app.check_counts(node.bootstrap)
 
 
-@pytest.mark.night
 def test_application_moves_by_mirroring_and_between_protocols(app, binary):
     with new_site("streams-source", binary, 1, 1) as source, new_site("streams-target", binary, 1, 2) as target:
         source.start_all()

@@ -236,7 +236,7 @@ def test_console_previews_what_disabling_tiering_deletes(start: Start, bucket: P
     assert site.read("previewed") == records
 
 
-@pytest.mark.slow
+@pytest.mark.night
 class TestReads:
     """On three nodes with eight shards each."""
 

@@ -13,20 +13,20 @@ def test_api(program):
     program(CLIENTS / "console" / "suite.py", "--nodes", 1, "--shards", 2, "--topics", 20, "--no-browser")
 
 
-@step(Gate.NIGHT, 900, Build.DEV)
+@step(Gate.FULL, 900, Build.DEV)
 def test_console(program):
-    """`api` and every screen in Chromium, on one node with 1,000 topics and 500 groups (needs curl, chromium)"""
+    """`api` and every screen in Chromium, on one node with 120 topics (needs curl, chromium)"""
     install.need("curl")
     install.browser_driver()
-    program(CLIENTS / "console" / "suite.py", "--nodes", 1)
+    program(CLIENTS / "console" / "suite.py", "--nodes", 1, "--shards", 2, "--topics", 120)
 
 
-@step(Gate.FULL, 1500, Build.DEV)
+@step(Gate.NIGHT, 1500, Build.DEV)
 def test_console_on_cluster(program):
-    """`console` on three nodes with 120 topics, also while nodes fail"""
+    """`console` on three nodes with 1,000 topics and 500 groups, also while nodes fail"""
     install.need("curl")
     install.browser_driver()
-    program(CLIENTS / "console" / "suite.py", "--nodes", NODES, "--topics", 120)
+    program(CLIENTS / "console" / "suite.py", "--nodes", NODES)
 
 
 @step(Gate.QUICK, 900, Build.DEV)

@@ -14,9 +14,9 @@ def test_process(program):
 
 
 @step(Gate.QUICK, 900, Build.DEV)
-def test_crash(pytestconfig, program, seed, full):
+def test_crash(pytestconfig, program, seed):
     """SIGKILL under load and restart, many times"""
-    kills = (16 if full else 8) if pytestconfig.option.kills is None else pytestconfig.option.kills
+    kills = 8 if pytestconfig.option.kills is None else pytestconfig.option.kills
     program("crash.py", "--kills", kills, *seed, seconds_max=300 + 20 * kills)
 
 

@@ -10,9 +10,10 @@ from steps import CARGO_LANE, Build, Gate, step
 
 pytestmark = CARGO_LANE
 
-# Left to `ci/night` and `cargo test`: they simulate many minutes of a cluster, or search seeds as `sim` and `known-seeds` do.
+# Left to `ci/night` and `cargo test`: they simulate many minutes of a cluster, corrupt every file in turn, or search seeds.
 NIGHTLY_RUST_TESTS = [
     "compaction::detects_every_injected_compaction_bug",
+    "file_faults::sweep_",
     "sim::cluster::rules::busy_partitions::slow::",
     "sim::cluster::tiering::tests::slow::",
     "sim::cluster::fitness_tests::degraded_disk",
@@ -36,7 +37,6 @@ SLOW_RUST_TESTS = [
     "tests::consumer_histories::",
     "deletion::recreated_topic_never_uses_old_files",
     "disks::crash_during_segment_deletion_loses_no_later_record",
-    "file_faults::sweep_",
     "inspect::scrubber_speeds_up_",
     "manifest::stale_manifest_never_loses_acknowledged_records",
     "tests::node::acknowledged_commands_survive_crashes",

@@ -8,16 +8,16 @@ pytestmark = CARGO_LANE
 
 # For each kind of run, the seeds of `ci/test` and of `--full`. They start at 0; `ci/night` runs more, from a random seed.
 SEEDS = {
-    "": (30, 100),
-    "--cluster": (10, 20),
-    "--disks": (0, 30),
-    "--cluster --disks": (0, 4),
-    "--cluster --operations": (0, 4),
-    "--cluster --durability": (0, 6),
-    "--cluster --availability": (0, 3),
-    "--cluster --defaults": (0, 4),
-    "--cluster --mirroring": (0, 6),
-    "--cluster --tiered": (0, 4),
+    "": (30, 60),
+    "--cluster": (10, 10),
+    "--disks": (0, 15),
+    "--cluster --disks": (0, 2),
+    "--cluster --operations": (0, 2),
+    "--cluster --durability": (0, 3),
+    "--cluster --availability": (0, 2),
+    "--cluster --defaults": (0, 2),
+    "--cluster --mirroring": (0, 3),
+    "--cluster --tiered": (0, 2),
 }
 KINDS = [
     pytest.param(kind, id="-".join(kind.replace("--", "").split()) or "node", marks=() if quick else pytest.mark.slow)

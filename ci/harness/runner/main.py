@@ -46,7 +46,7 @@ def parse(names: list[str]) -> argparse.Namespace:
         help="what the client suites run against: `kafka` is Apache Kafka itself, to check the suites",
     )
     parser.add_argument("--binary", help="another millrace binary (no broker is built then)")
-    parser.add_argument("--kills", type=int, help="of the crash step (default 8, or 16 with --full)")
+    parser.add_argument("--kills", type=int, help="of the crash step (default 8)")
     parser.add_argument("--seed", help="of the random choices of crash, power, streams and torture (default: a fresh one, printed)")
     return parser.parse_args()
 
