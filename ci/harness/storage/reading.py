@@ -2,8 +2,22 @@
 
 import time
 
-from confluent_kafka import Consumer, KafkaError, TopicPartition
+from confluent_kafka import Consumer, KafkaError, KafkaException, TopicPartition
+from load import ANSWER_SECONDS_MAX, TRANSIENT
 from report_lines import demand
+
+
+def watermarks(consumer: Consumer, topic: str, partition: int) -> tuple[int, int]:
+    """librdkafka leaves the retry after a leader change to the application."""
+    deadline = time.monotonic() + ANSWER_SECONDS_MAX
+    while True:
+        try:
+            return consumer.get_watermark_offsets(TopicPartition(topic, partition), 20)
+        except KafkaException as error:
+            if error.args[0].code() not in TRANSIENT or time.monotonic() > deadline:
+                raise
+            time.sleep(0.1)
+            consumer.list_topics(topic, 20)
 
 
 def read(bootstrap, topic, partition):
@@ -13,7 +27,7 @@ def read(bootstrap, topic, partition):
               "fetch.wait.max.ms": 10}  # fmt: skip
     consumer = Consumer({"bootstrap.servers": bootstrap, **config})
     try:
-        low, high = consumer.get_watermark_offsets(TopicPartition(topic, partition), 20)
+        low, high = watermarks(consumer, topic, partition)
         consumer.assign([TopicPartition(topic, partition, low)])
         found = []
         deadline = time.monotonic() + 60
