@@ -68,7 +68,8 @@ public final class Logins {
             // Every record arrives, in order, also those sent while the clients log in again.
             do {
                 producer.beginTransaction();
-                producer.send(new ProducerRecord<>(topic, String.valueOf(sent)));
+                // The client's sender checks for unsent batches before it takes the lock, so an immediate commit can overtake the record.
+                producer.send(new ProducerRecord<>(topic, String.valueOf(sent))).get();
                 producer.commitTransaction();
                 Runner.checkEqual(next(consumer, deadline), String.valueOf(sent), "what comes back");
                 sent += 1;
