@@ -174,7 +174,7 @@ def test_answers(program):
     program("answers.py")
 
 
-@step(Gate.FULL, 900, Build.DEV)
+@step(Gate.NIGHT, 900, Build.DEV)
 def test_answers_with_rights(program):
     """`answers` as users with few permissions"""
     install.asker()

@@ -3,7 +3,7 @@
 import hosts
 import image
 import install
-from steps import Build, Gate, step
+from steps import CARGO_LANE, Build, Gate, step
 
 
 def need_hosts_with_disks():
@@ -74,11 +74,18 @@ def test_identity(program):
     program("identity.py")
 
 
+@CARGO_LANE
 @step(Gate.FULL, 2400, Build.RELEASE, Build.OLD_RELEASE)
 def test_upgrade(program):
     """rolling upgrade and rollback under load, from the previous release (needs git)"""
     # Its 8 MiB metadata commands stall an unoptimized broker for longer than a session.
-    program("upgrade.py")
+    program("upgrade.py", "--scenario", "rolling")
+
+
+@step(Gate.NIGHT, 1200, Build.RELEASE, Build.OLD_RELEASE)
+def test_upgrade_dead_member(program):
+    """an upgrade is finalized without a dead member, which then returns (needs git)"""
+    program("upgrade.py", "--scenario", "dead_member")
 
 
 @step(Gate.FULL, 1800, Build.DEV)

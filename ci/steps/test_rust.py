@@ -10,12 +10,14 @@ from steps import CARGO_LANE, Build, Gate, step
 
 pytestmark = CARGO_LANE
 
-# Left to `ci/night` and `cargo test`: they simulate many minutes of a cluster, corrupt every file in turn, or search seeds.
+# Left to `ci/night` and `cargo test`: they simulate many minutes of a cluster, corrupt every file, crash at every step, or search seeds.
 NIGHTLY_RUST_TESTS = [
     "compaction::detects_every_injected_compaction_bug",
+    "compaction::last_record_per_key_survives_crash_at_every_disk_step",
+    "compaction::last_record_per_key_survives_random_crashes",
     "file_faults::sweep_",
-    "sim::cluster::rules::busy_partitions::slow::",
-    "sim::cluster::tiering::tests::slow::",
+    "replica_moves::move_survives_a_crash_at_every_step",
+    "salvage::repair_survives_power_loss_at_every_step",
     "sim::cluster::fitness_tests::degraded_disk",
     "sim::cluster::fitness_tests::lossy_interface",
     "sim::cluster::fitness_tests::slow::",
@@ -24,17 +26,17 @@ NIGHTLY_RUST_TESTS = [
     "sim::cluster::fitness_tests::ten_minutes_",
     "sim::cluster::operation_tests::random_runs_",
     "sim::cluster::recovery::tests::detects_",
+    "sim::cluster::rules::busy_partitions::slow::",
     "sim::cluster::tests::a_few_simulation_runs_pass",
+    "sim::cluster::tiering::tests::slow::",
+    "tests::consumer_histories::",
 ]
-# Left out of `ci/test`: they run many seeds, crash at every disk operation, or wait for timeouts.
+# Left out of `ci/test`: they run many seeds, crash many times, or wait for timeouts.
 SLOW_RUST_TESTS = [
     *NIGHTLY_RUST_TESTS,
     "cluster_status::status_follows_",
-    "compaction::last_record_per_key_survives_crash_at_every_disk_step",
-    "compaction::last_record_per_key_survives_random_crashes",
     "compaction::read_committed_sees_exactly_the_committed_records",
     "share::tests::histories::members",
-    "tests::consumer_histories::",
     "deletion::recreated_topic_never_uses_old_files",
     "disks::crash_during_segment_deletion_loses_no_later_record",
     "inspect::scrubber_speeds_up_",
@@ -42,8 +44,6 @@ SLOW_RUST_TESTS = [
     "tests::node::acknowledged_commands_survive_crashes",
     "tests::node::intermittent_descriptor_shortage_loses_nothing",
     "partition_directories::crash_during_directory_creation_loses_nothing",
-    "replica_moves::move_survives_a_crash_at_every_step",
-    "salvage::repair_survives_power_loss_at_every_step",
     "sim::cluster::rules::coordinators::",
     "sim::cluster::rules::copies::uncommitted_records_are_deleted_",
     "sim::cluster::rules::elections::",

@@ -21,6 +21,8 @@ from tally import Tally
 # More than the cores: one lane has the CPU-bound steps, and the others mostly wait for clients and timeouts.
 # With seven, the steps of `--full` starve each other on two cores until Kafka's brokers and tests time out.
 LANES = 5
+# Clusters under load take CPU time for as long as they wait for a core, so more lanes make the whole run longer.
+FULL_LANES = 3
 CARGO_ARGUMENTS = {
     Build.TESTS: "test --locked --no-run",
     # Cargo builds a package's binary along with its tests. `cargo build` would select other features, and share few artifacts.
@@ -101,7 +103,7 @@ def run_pytest(selected: list[Step], arguments: argparse.Namespace, report: Repo
     if arguments.only and not arguments.parallel:
         options.append("--numprocesses=1")
     else:
-        options += [f"--numprocesses={LANES}", "--dist=loadgroup", "--no-loadscope-reorder"]
+        options += [f"--numprocesses={FULL_LANES if arguments.full else LANES}", "--dist=loadgroup", "--no-loadscope-reorder"]
     code = pytest.main([*options, *dict.fromkeys(test for step in selected for test in step.tests)], [report])
     if code != pytest.ExitCode.OK and not (code == pytest.ExitCode.TESTS_FAILED and report.total.failures):
         report.fail("pytest", f"exit code {code}")

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from paths import HARNESS, ROOT
 
-# The tests with one of these markers run in one lane, in order. Those that take Cargo's lock also keep every core busy.
+# The tests with one of these markers run in one lane, in order. Those of Cargo's lane take its lock, or keep every core busy.
 CARGO_LANE = pytest.mark.xdist_group("cargo")
 DEFAULT_PORTS_LANE = pytest.mark.xdist_group("default-ports")
 
