@@ -154,19 +154,22 @@ async fn read_handshake(
         return Err(PeerError::KafkaClient);
     }
     let is_plain = head[0] != tls::TLS_FIRST_BYTE;
+    let needs_certificate = || is_plain && identity.is_some_and(|own| !own.is_optional());
     let first = match identity {
         Some(identity) if !is_plain => {
             let (stream, _) = transport::unsplit(read, write);
             (read, write) = tls::accept(stream, identity, &head).await?;
             frame::read(&mut read).await
         }
-        Some(identity) if !identity.is_optional() => {
-            frame::write(&mut write, FrameKind::CertificateRequired, &[], &[]).await?;
-            tls::drain_and_close(transport::unsplit(read, write).0).await;
-            return Err(PeerError::PeerPlaintext);
-        }
+        _ if needs_certificate() => Ok(None),
         _ => frame::read_body(&mut read, &head).await.map(Some),
     };
+    // Again after the body: a node that starts learns from its metadata that certificates are required.
+    if needs_certificate() {
+        frame::write(&mut write, FrameKind::CertificateRequired, &[], &[]).await?;
+        tls::drain_and_close(transport::unsplit(read, write).0).await;
+        return Err(PeerError::PeerPlaintext);
+    }
     let peer = first.and_then(|first| match first {
         Some(Frame {
             kind: FrameKind::Hello,

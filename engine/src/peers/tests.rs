@@ -146,6 +146,31 @@ fn nodes_meet_by_their_certificates() {
 }
 
 #[test]
+fn plaintext_handshake_fails_if_certificates_become_required_meanwhile() {
+    let identity = Authority::new().lenient();
+    Sim::new(1, SimConfig::default()).block_on(async {
+        let pause = std::time::Duration::from_millis(200);
+        let relay = Listener::bind("127.0.0.1:0".parse().unwrap()).unwrap();
+        let _caller = rt::spawn_joined(Class::Network, call(relay.local_addr().unwrap(), None));
+        let (mut caller, _) = relay.accept().await.unwrap();
+        let (address, greeted) = serve(identity.clone());
+        let (_responses, mut called) = TcpStream::connect(address).await.unwrap().split();
+        let (mut bytes, mut len) = (vec![0; 4096], 0);
+        while let Some(read) = rt::timeout(pause, caller.read(&mut bytes[len..])).await {
+            len += read.unwrap();
+        }
+        let (header, body) = bytes[..len].split_at(frame::HEADER_BYTES);
+        called.write_all(header).await.unwrap();
+        rt::sleep(pause).await;
+        identity.as_ref().unwrap().require();
+        called.write_all(body).await.unwrap();
+        called.shutdown().await.unwrap();
+        let outcome = taken(&greeted).await;
+        assert!(matches!(outcome, Err(PeerError::PeerPlaintext)));
+    });
+}
+
+#[test]
 fn a_client_of_the_same_authority_is_no_node() {
     let ours = Authority::new();
     both(|| async {
