@@ -240,6 +240,8 @@ def test_listed_users_keep_their_access_until_they_are_unlisted(node, monkeypatc
     restart("zoe")
     assert node.attempt("topic list", "bob").returncode != 0
     assert (node.topics("zoe"), node.topics("manual")) == (["orders"], [])
+    restart("zoe", "bob")
+    assert (node.topics("bob"), node.principals("zoe")) == ([], set())
 
 
 def test_listed_users_do_not_widen_existing_acls(node, monkeypatch):

@@ -236,6 +236,10 @@ impl FirstUser {
         if is_recorded || image.feature_level < FeatureLevel::V7 {
             return Ok(());
         }
+        for name in &deleted {
+            let revoked = broker.access().revoke_full_access(name).await;
+            revoked.map_err(|error| format!("cannot remove the ACLs of User:{name}: {error}"))?;
+        }
         let command = Command::ChangeAccess(AccessChange::ListUsers { node, names });
         let recorded = broker.metadata.propose(command).await;
         recorded.map_err(|error| format!("cannot update the listed SCRAM users: {error}"))?;

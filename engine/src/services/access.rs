@@ -223,6 +223,24 @@ impl Access {
         Ok(())
     }
 
+    /// Removes the [`full_access`] that a user may have got with the first administrator, so that no later user of that name inherits it.
+    /// Keeps ACLs that other clients depend on, or whose removal would open a resource.
+    pub async fn revoke_full_access(&self, user: &str) -> Result<(), MetaError> {
+        let (image, principal) = (self.shard.image(), format!("User:{user}"));
+        let mut others = self.shard.config.other_principals.iter();
+        let is_shared = user == "*"
+            || principal == ANONYMOUS
+            || others.any(|other| *other == principal || other == "User:*");
+        let granted = full_access(&principal).into_iter();
+        let remove = Vec::from_iter(granted.filter(|acl| image.acls.contains(acl)));
+        if remove.is_empty() || is_shared || image.broker_config.allow_everyone_if_no_acl_found {
+            return Ok(());
+        }
+        let add = Vec::new();
+        let command = Command::ChangeAcls { add, remove };
+        self.shard.metadata().propose(command).await.map(drop)
+    }
+
     /// The protection of this node and of the members that have responded.
     fn of_nodes(&self, members: &MemberHellos) -> Vec<NodeAccess> {
         let others = members.values().flatten().map(|hello| hello.access);
