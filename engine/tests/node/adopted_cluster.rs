@@ -296,7 +296,7 @@ fn repeated_and_foreign_directories_are_rejected() {
 }
 
 #[test]
-fn zookeeper_cluster_is_adopted_by_its_logs_with_a_warning() {
+fn zookeeper_cluster_is_adopted_by_its_logs_only_without_acls() {
     let kafka = Kafka::stopped();
     for broker in [1, 2] {
         kafka.remove(&format!("/k{broker}/__cluster_metadata-0"));
@@ -307,7 +307,13 @@ fn zookeeper_cluster_is_adopted_by_its_logs_with_a_warning() {
         );
     }
     kafka.put(2, "replication-offset-checkpoint", "0\n1\norders 0 8\n");
-    assert_skipped(&kafka.adopt(&[2, 1], false).unwrap(), "ZooKeeper");
+    kafka.assert_rejected(&[2, 1], "--no-acls");
+    let report = kafka.0.block_on(take_in(&Options {
+        from: vec!["/k2".into(), "/k1".into()],
+        no_acls: true,
+        ..adopt::options()
+    }));
+    assert_skipped(&report.unwrap(), "ZooKeeper");
     assert_eq!(kafka.served(), [8, 3, 2]);
 }
 

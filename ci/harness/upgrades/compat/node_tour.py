@@ -281,7 +281,7 @@ def _offline(session: Session) -> Iterator[Probe]:
     partition, kafka = session.directory / "data/topics/orders-0", session.directory / "kafka"
     shutil.copytree(partition, kafka / partition.name)
     (kafka / ".kafka_cleanshutdown").touch()
-    (kafka / "meta.properties").write_text(f"version=0\nbroker.id=1\ncluster.id={broker.REFERENCE_ID}\n")
+    (kafka / "meta.properties").write_text(f"broker.id=1\ncluster.id={broker.REFERENCE_ID}\n")
     free = session.variables["free"] = f"127.0.0.1:{free_port()}"
     config = ['data-dir = "fresh"', "shards = 1", f'listen = ["{free}"]', 'admin-listen = "127.0.0.1:0"']
     (session.directory / "startup.toml").write_text("\n".join(config))

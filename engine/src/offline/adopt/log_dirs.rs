@@ -50,6 +50,7 @@ pub struct LogDirs {
     /// A directory of each cluster, by its ID.
     clusters: BTreeMap<String, PathBuf>,
     is_kraft: bool,
+    has_zookeeper: bool,
 }
 
 impl LogDirs {
@@ -68,6 +69,14 @@ impl LogDirs {
                 "{} belong to different Kafka clusters: adopt one cluster at a time",
                 paths.join(" and ")
             ));
+        }
+        let has_unknown_acls = dirs.has_zookeeper && dirs.metadata.is_none();
+        if has_unknown_acls && options.kafka_settings.is_none() && !options.no_acls {
+            findings.reject(
+                "Kafka's ACLs, if any, are in ZooKeeper, and the topics would be open without them: pass Kafka's server.properties with \
+                 --kafka-config, or use --no-acls and recreate the ACLs"
+                    .to_string(),
+            );
         }
         const UNCHECKED: &str = "the check for missing topics and partitions";
         match (&dirs.metadata, dirs.is_kraft) {
@@ -97,7 +106,8 @@ impl LogDirs {
             .await
             .unwrap_or_default();
         let broker = identity.node;
-        self.is_kraft |= identity.is_kraft;
+        self.is_kraft |= identity.is_kraft == Some(true);
+        self.has_zookeeper |= identity.is_kraft == Some(false);
         self.clusters
             .extend(identity.cluster.map(|id| (id, from.to_path_buf())));
         if entries.iter().any(|entry| entry.name == CLUSTER_METADATA) {

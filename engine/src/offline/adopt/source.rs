@@ -14,8 +14,8 @@ pub type Offsets = HashMap<(String, i32), Offset>;
 pub struct Identity {
     pub cluster: Option<String>,
     pub node: Option<i32>,
-    /// False if the cluster's metadata is in ZooKeeper.
-    pub is_kraft: bool,
+    /// False if the cluster's metadata is in ZooKeeper, `None` if the file does not say.
+    pub is_kraft: Option<bool>,
 }
 
 pub fn identity(bytes: &[u8]) -> Result<Identity, String> {
@@ -29,7 +29,7 @@ pub fn identity(bytes: &[u8]) -> Result<Identity, String> {
             ("node.id" | "broker.id", id) => {
                 identity.node = Some(id.parse().map_err(|_| format!("invalid node ID `{id}`"))?)
             }
-            ("version", version) => identity.is_kraft = version != "0",
+            ("version", version) => identity.is_kraft = Some(version != "0"),
             _ => {}
         }
     }
