@@ -68,8 +68,17 @@ impl FromStr for ByteSize {
         if let Ok(whole) = number.parse::<u64>() {
             return whole.checked_mul(scale).map(ByteSize).ok_or_else(wrong);
         }
-        let number: f64 = number.parse().map_err(|_| wrong())?;
-        Ok(ByteSize((number * scale as f64) as u64))
+        let value: f64 = number.parse().map_err(|_| wrong())?;
+        let (whole, fraction) = number.split_once('.').ok_or_else(wrong)?;
+        if fraction.len() == 3 && (whole.len() <= 3 || scale == 1) && value >= 1.0 {
+            return Err(format!(
+                "`{text}` is ambiguous: write {value}{unit} or {whole}{fraction}{unit}"
+            ));
+        }
+        if scale == 1 && value.fract() != 0.0 {
+            return Err(wrong());
+        }
+        Ok(ByteSize((value * scale as f64) as u64))
     }
 }
 
@@ -104,6 +113,8 @@ mod tests {
             ("512MiB", 512 << 20),
             ("2g", 2 << 30),
             ("1.5 GiB", 3 << 29),
+            ("0.125k", 128),
+            ("4096.0", 4096),
             ("1MB", 1_000_000),
             ("4Gi", 4 << 30),
             (" \"512MiB\"\r", 512 << 20),
@@ -113,6 +124,11 @@ mod tests {
         for text in ["", "MiB", "12 parsecs", "-1", "99999999999TiB", "1.2.3k"] {
             assert!(text.parse::<ByteSize>().is_err(), "{text}");
         }
+        for text in ["1.5", "500.000", "1500.000", "500.000B", "1.000.000"] {
+            assert!(text.parse::<ByteSize>().is_err(), "{text}");
+        }
+        let ambiguous = "`1.500MB` is ambiguous: write 1.5MB or 1500MB";
+        assert_eq!("1.500MB".parse::<ByteSize>(), Err(ambiguous.to_string()));
         assert_eq!(ByteSize(512 << 20).to_string(), "512MiB");
         assert_eq!(ByteSize(1_000).to_string(), "1000");
     }
